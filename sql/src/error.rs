@@ -98,6 +98,8 @@ sqlstates! {
     STATEMENT_COMPLETION_UNKNOWN = "40003";
     /// syntax_error.
     SYNTAX_ERROR = "42601";
+    /// invalid_grant_operation.
+    INVALID_GRANT_OPERATION = "0LP01";
     /// insufficient_privilege.
     INSUFFICIENT_PRIVILEGE = "42501";
     /// invalid_name.
@@ -456,6 +458,11 @@ impl SqlError {
     /// Adds the detail.
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
+        self
+    }
+    /// The same without its detail.
+    pub fn without_detail(mut self) -> Self {
+        self.0.detail = None;
         self
     }
     /// Adds the hint.

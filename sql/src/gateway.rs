@@ -14,8 +14,9 @@ use proto::{
 };
 
 use crate::{
+    access::{Securable, denied},
     advisory::Advisory,
-    catalog::{Database, LeasedCatalog, store},
+    catalog::{Database, LeasedCatalog, acl, store},
     error::{SqlError, SqlResult, SqlState},
     garbage,
     login::{self, Proof},
@@ -23,7 +24,7 @@ use crate::{
     planted::Plant,
     sequence::Pools,
     sequence::Sequences,
-    session::{Backend, Session, Startup, backend::Backends, plan::StatementPlanner},
+    session::{Backend, Session, Startup, backend::Backends, plan::StatementPlanner, search_path::SeenCatalogs},
     table_locks::{Modes, SessionId, record::Holder},
     work::RowIds,
 };
@@ -53,6 +54,7 @@ pub struct Gateway {
     config: GatewayConfig,
     catalog: OnceLock<Arc<LeasedCatalog>>,
     planner: StatementPlanner,
+    seen_catalogs: SeenCatalogs,
     row_ids: RowIds,
     pools: Arc<Pools>,
     backends: Arc<Backends>,
@@ -78,6 +80,7 @@ impl Gateway {
             config,
             catalog: OnceLock::new(),
             planner: StatementPlanner::default(),
+            seen_catalogs: SeenCatalogs::default(),
             row_ids,
             pools,
             backends: Arc::default(),
@@ -130,11 +133,11 @@ impl Gateway {
     }
 
     /// A session for a client that has shown its [`Gateway::proof`]. 28000 for a role that may not log in, 3D000 for a database that does not
-    /// exist, 57P03 before the start.
+    /// exist, 42501 without CONNECT, 53300 past the role's limit on this node, 57P03 before the start.
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
         let current = catalog.current();
-        login::admit(current.roles(), &startup.user)?;
+        let role = login::admit(current.roles(), &startup.user)?;
         let name = &startup.database;
         let Some(database) = current.databases().find(|known| known.name == *name) else {
             let message = format!("database \"{name}\" does not exist");
@@ -144,7 +147,21 @@ impl Gateway {
             let message = format!("database \"{name}\" is not currently accepting connections");
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).fatal());
         }
-        Session::new(Arc::clone(self), Arc::clone(catalog), (startup, database))
+        if catalog.of(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
+            let error = denied(format!("permission denied for database \"{name}\""));
+            return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
+        }
+        let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        if !role.superuser
+            && usize::try_from(role.connection_limit).is_ok_and(|limit| self.backends.of_role(role.oid) > limit)
+        {
+            return Err(SqlError::new(
+                SqlState::TOO_MANY_CONNECTIONS,
+                format!("too many connections for role \"{}\"", role.name),
+            )
+            .fatal());
+        }
+        Ok(session)
     }
 
     /// How many sessions there are.
@@ -169,7 +186,7 @@ impl Gateway {
         }
     }
 
-    pub(crate) fn enter(&self, startup: (&Startup, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
+    pub(crate) fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
         let advisory = |pid| Advisory::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, self.plant);
@@ -179,6 +196,10 @@ impl Gateway {
     pub(crate) fn leave(&self, backend: &Backend) {
         self.backends.leave(backend.pid);
         self.channels.unlisten(backend.pid, None);
+    }
+
+    pub(crate) fn seen_catalogs(&self) -> &SeenCatalogs {
+        &self.seen_catalogs
     }
 
     /// The sessions that listen.

@@ -20,6 +20,7 @@
 //! What it does not do: frame messages (`server::pgwire`), route keys to regions or commit (`kv`), keep rows anywhere
 //! but in `kv`. What is missing answers SQLSTATE 0A000 and names itself.
 
+pub mod access;
 pub mod advisory;
 pub mod catalog;
 pub mod codec;

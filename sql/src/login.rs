@@ -1,7 +1,7 @@
 //! Who gets a session, and what it has to show. The exchange with the client is `server::pgwire::login`'s.
 //!
 //! ```text
-//!   no role has a password     everybody is let in, whatever name they say
+//!   no role has a password     every role with LOGIN is let in by its name
 //!   one or more have           everybody is asked for a password:
 //!                                a role with a password that counts today    its own
 //!                                all others, known or not                    one that nobody has
@@ -101,12 +101,12 @@ pub(crate) fn proof(roles: &Roles, user: &str, now_us: i64) -> Proof {
     Proof::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
 }
 
-/// Whether who has shown to be `user` may have a session. 28000.
-pub(crate) fn admit(roles: &Roles, user: &str) -> SqlResult<()> {
+/// The role of a client that has shown to be `user`. 28000 for a role that does not exist or may not log in.
+pub(crate) fn admit<'a>(roles: &'a Roles, user: &str) -> SqlResult<&'a Role> {
     let message = match roles.named(user) {
-        Some(role) if !role.can_login => format!("role \"{user}\" is not permitted to log in"),
-        None if roles.ask_for_passwords() => format!("role \"{user}\" does not exist"),
-        _ => return Ok(()),
+        Some(role) if role.can_login => return Ok(role),
+        Some(_) => format!("role \"{user}\" is not permitted to log in"),
+        None => format!("role \"{user}\" does not exist"),
     };
     Err(SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal())
 }
@@ -141,7 +141,7 @@ mod tests {
     fn from_the_first_password_on_everybody_is_asked() {
         let mut roles = Roles::default();
         assert_eq!(proof(&roles, "postgres", 5), Proof::None);
-        assert!(admit(&roles, "ann").is_ok());
+        assert!(admit(&roles, "ann").is_err());
         roles.all[0].verifier = Some(PENCIL.to_owned());
         roles.all[0].valid_until_us = Some(5);
         let own = Proof::Password(PENCIL.parse().unwrap());

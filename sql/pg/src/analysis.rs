@@ -13,6 +13,7 @@ use crate::{
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
+    privileges, row_security,
     statement::Statement,
     system, unread,
     walk::{each_query, visit},
@@ -119,18 +120,24 @@ impl Statement {
         if let Some(cast) = fifteen::later_cast(&query) {
             return Err(cast);
         }
-        drop(here);
-        Self::settled_on(query, names)
+        Self::settled_on(query, names, &here)
     }
 
     /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
-    pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>) -> Result<Self> {
+    pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>, here: &Here<'_>) -> Result<Self> {
+        let mut refusal = None;
+        if let Some(authority) = here.authority() {
+            privileges::check_schemas(&query, &*authority)?;
+            row_security::apply(&mut query, here, names, &*authority)?;
+            refusal = privileges::check(&query, names, &*authority).err();
+        }
+        query.perms.clear();
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         unread::leave_out(&mut query);
         once::keep(&mut query);
-        let statement = Statement { query, names };
+        let statement = Statement { query, names, refusal };
         statement.check()?;
         Ok(statement)
     }

@@ -22,6 +22,7 @@ use rupg_types::{
 
 use crate::{
     Facts, Host, Names, extensions,
+    facts::User,
     here::{Functions, Here},
     host::Done,
     oids::SQL,
@@ -45,23 +46,32 @@ impl Functions for Users {
             return value.map(|value| vec![value]);
         }
         let calls = Calls::new(here)?;
-        match calls.catalog().function(function).map(|known| known.lang) {
+        called(here, function, || match calls.catalog().function(function).map(|known| known.lang) {
             Some(SQL) => values_of_sql(&calls, function, (types, gives), arguments),
             _ => rupg_plpgsql::call(&calls, function, types, gives, arguments),
-        }
+        })
     }
     fn rows(&self, here: &Here<'_>, function: u32, types: &[u32], arguments: &[Value]) -> Result<(Vec<u32>, Rows)> {
-        run_sql(&Calls::new(here)?, function, types, arguments)
+        called(here, function, || run_sql(&Calls::new(here)?, function, types, arguments))
     }
     fn query(&self, here: &Here<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
         let parsed = parse(text)?;
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
-        let statement = Statement::new(query, Arc::clone(here.now().shared_names()?), &[], false, here.facts)?;
+        let user = here.authority().map_or_else(|| here.facts.user.clone(), User::of);
+        let facts = Facts { user, schemas: rupg_func::Session::schemas(here), ..here.facts.clone() };
+        let statement = Statement::new(query, Arc::clone(here.now().shared_names()?), &[], false, &facts)?;
+        statement.check_privileges()?;
         let types = statement.types().collect();
         Ok((types, here.host().execute(statement, Vec::new())?.rows))
     }
+}
+
+/// Runs a function's body. EXECUTE is checked again, because constant folding and domains call functions that no statement lists.
+fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    here.authority().map_or(Ok(()), |authority| authority.check_execute(function))?;
+    here.within(function, body)
 }
 
 /// A session of a run over these rows.
@@ -106,7 +116,8 @@ impl<'a, 'b> Calls<'a, 'b> {
             return Err(error);
         }
         let here = self.here.now();
-        let statement = Statement::settled_on(query.clone(), here.shared_names()?)?;
+        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here)?;
+        statement.check_privileges()?;
         if statement.write().is_none() && statement.relations().is_empty() {
             let rows = rupg_exec::prepare(statement.query, here)?.run(parameters, here)?;
             let count = rows.len() as u64;

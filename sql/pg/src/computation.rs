@@ -4,14 +4,13 @@
 
 use std::{fmt, sync::Arc};
 
-use rupg_analyze::{Write, WriteKind};
 use rupg_common::Result;
 use rupg_exec::Plan;
 
 use crate::{
     Facts, Names, NoHost, Statement, calls, fifteen,
     statement::{Rows, Tables},
-    tree::{Column, Expr, FromItem, Query, Target, given},
+    tree::{Column, Expr, FromItem, Query, Target, given, over_given},
 };
 
 /// A query over given rows, and what its functions may know. It crosses threads.
@@ -31,29 +30,10 @@ impl fmt::Debug for Computation {
 impl Computation {
     /// `query` reads the given rows as its relation 0 and no other. 0A000 for a function that nobody has.
     pub fn new(query: Query, statement: &Statement, facts: &Arc<Facts>) -> Result<Self> {
-        let write = Write {
-            kind: WriteKind::Delete,
-            table: 0,
-            name: String::new(),
-            alias: None,
-            width: 0,
-            checks: Vec::new(),
-            unique: Vec::new(),
-            returning: Some(Box::new(query)),
-            foreign: Vec::new(),
-            on_conflict: None,
-            merge: None,
-            recheck: None,
-            updated: Vec::new(),
-            instead: false,
-            inherit: false,
-            view_check: None,
-            views: 0,
-        };
         let (names, facts) = (Arc::clone(statement.names()), Arc::clone(facts));
         let tables = Tables::default();
         let here = calls::running(&facts, &names, &NoHost, &tables);
-        let plan = rupg_exec::prepare(Query { write: Some(write), ..Query::default() }, &here)?.unchecked();
+        let plan = rupg_exec::prepare(over_given(query, 0), &here)?.unchecked();
         drop(here);
         Ok(Computation { plan, names, facts })
     }

@@ -19,6 +19,8 @@ pub enum DatabaseStatement {
     Create {
         /// The new one's name.
         name: String,
+        /// OWNER.
+        owner: Option<String>,
         /// TEMPLATE.
         template: Option<String>,
         /// ENCODING.
@@ -44,7 +46,7 @@ pub enum DatabaseStatement {
         /// The new one.
         to: String,
     },
-    /// What changes nothing here: OWNER TO, a connection limit, a comment.
+    /// What changes nothing here: a connection limit, a comment.
     Other {
         /// Its name.
         name: String,
@@ -87,9 +89,6 @@ impl DatabaseStatement {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DATABASE => {
                 DatabaseStatement::Rename { name: text(&rename.subname), to: text(&rename.newname) }
             }
-            Node::AlterOwnerStmt(alter) if alter.objectType == ObjectType::OBJECT_DATABASE => {
-                DatabaseStatement::Other { name: word(&alter.object), tag: "ALTER DATABASE" }
-            }
             Node::AlterDatabaseStmt(alter) => {
                 let said = |name: &str| alter.options.iter().flatten().any(|node| is_named(node, name));
                 match ["is_template", "allow_connections", "tablespace"].into_iter().find(|name| said(name)) {
@@ -97,7 +96,6 @@ impl DatabaseStatement {
                     None => DatabaseStatement::Other { name: text(&alter.dbname), tag: "ALTER DATABASE" },
                 }
             }
-            Node::AlterDatabaseSetStmt(_) => return Err(not_yet("ALTER DATABASE … SET")),
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
                 DatabaseStatement::Other { name: word(&comment.object), tag: "COMMENT" }
             }
@@ -106,6 +104,7 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
+        let mut owner = None;
         let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
         for said in options.iter().flatten().filter_map(option) {
             // DEFAULT is the same as nothing.
@@ -115,7 +114,8 @@ impl DatabaseStatement {
                 "encoding" => encoding = value,
                 "locale" | "lc_collate" => collation = value,
                 "is_template" => is_template = value.is_none_or(|value| matches!(value.as_str(), "true" | "on" | "1")),
-                "owner" | "lc_ctype" | "connection_limit" | "strategy" | "oid" | "locale_provider" | "icu_locale"
+                "owner" => owner = value,
+                "lc_ctype" | "connection_limit" | "strategy" | "oid" | "locale_provider" | "icu_locale"
                 | "collation_version" | "tablespace" | "allow_connections" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
@@ -123,7 +123,7 @@ impl DatabaseStatement {
                 }
             }
         }
-        Ok(DatabaseStatement::Create { name, template, encoding, collation, is_template })
+        Ok(DatabaseStatement::Create { name, owner, template, encoding, collation, is_template })
     }
 }
 
@@ -141,8 +141,14 @@ mod tests {
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
         let said = |text: &str| Some(text.to_owned());
         let (template, encoding, collation) = (said("template0"), said("UTF8"), said("C"));
-        let expected =
-            DatabaseStatement::Create { name: "My".into(), template, encoding, collation, is_template: false };
+        let expected = DatabaseStatement::Create {
+            name: "My".into(),
+            owner: said("ann"),
+            template,
+            encoding,
+            collation,
+            is_template: false,
+        };
         assert_eq!(read(create).flatten(), Some(expected));
         let drop = DatabaseStatement::Drop { name: "d".into(), if_exists: true, force: true };
         assert_eq!(read("drop database if exists d with (force)").flatten(), Some(drop));

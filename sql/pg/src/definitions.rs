@@ -382,6 +382,17 @@ impl Names {
         }
     }
 
+    /// The condition of a policy as `pg_get_expr` shows it. `id` is the object id of its view.
+    pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let here = Here::naming(&facts, self);
+        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let query = view_query(&here, oids::oid_of_relation(id))?.ok_or_else(gone)?;
+        let text = rupg_func::view_statement(&query, "v", &[], &here)?;
+        // A subquery is indented by one level less in an expression than in a query.
+        Ok(text.split_once("\n  WHERE ").ok_or_else(gone)?.1.replace("\n        ", "\n"))
+    }
+
     /// The query of one of PostgreSQL's own views, by its `pg_class.oid`; `None` for another relation.
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
         let Some(place) = relations::all().iter().position(|known| known.oid == oid) else { return Ok(None) };
@@ -441,7 +452,8 @@ impl Names {
     /// have made it. 0A000 for what cannot be written anew.
     pub fn restated(&self, (object, statements): (u32, &[String]), now: &Names) -> Result<Vec<String>> {
         let found = self.object(object).ok_or_else(|| Error::internal(format!("object {object} has gone")))?;
-        let facts = Facts::default();
+        // Without a search path every name has its schema.
+        let facts = Facts { schemas: Vec::new(), ..Facts::default() };
         let cannot = || {
             let message = format!("such a change of what {} is made of is not supported yet", found.name);
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
@@ -453,9 +465,14 @@ impl Names {
         };
         match found.kind {
             ObjectKind::View => {
-                let view = now.catalog().relation(oid).filter(|view| view.options.is_empty()).ok_or_else(cannot)?;
+                let view = now.catalog().relation(oid).ok_or_else(cannot)?;
                 let query = self.query_of_view(view.oid, (now, &facts))?.ok_or_else(cannot)?;
-                let text = format!("CREATE VIEW {} AS {query}", qualified(&found.schema, &view.name));
+                let options = if view.options.is_empty() {
+                    String::new()
+                } else {
+                    format!(" WITH ({})", view.options.join(", "))
+                };
+                let text = format!("CREATE VIEW {}{options} AS {query}", qualified(&found.schema, &view.name));
                 Ok(std::iter::once(text).chain(comments()).collect())
             }
             ObjectKind::Trigger => {
@@ -481,6 +498,7 @@ impl Names {
             | ObjectKind::Rule
             | ObjectKind::Note
             | ObjectKind::Query
+            | ObjectKind::Condition
             | ObjectKind::Database
             | ObjectKind::OperatorClass
             | ObjectKind::Extension => Err(cannot()),

@@ -1,10 +1,13 @@
 //! What a function may know of its session. Plain data: it crosses threads.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
 
 use rupg_types::{DateFormat, IntervalStyle};
 
-use crate::{Zone, languages};
+use crate::{Zone, authority::Authority, languages};
 
 /// The PostgreSQL whose behaviour this is, as `server_version` says it.
 pub const SERVER_VERSION: &str = "15.0";
@@ -29,7 +32,7 @@ pub struct Facts {
     /// `default_text_search_config`, as [`languages::named`] gives it.
     pub text_search: &'static str,
     /// The user.
-    pub user: String,
+    pub user: User,
     /// The database.
     pub database: String,
     /// What [`crate::types::learn`] knows it by.
@@ -57,7 +60,7 @@ impl Default for Facts {
             extra_float_digits: 1,
             bytea_escape: false,
             text_search: languages::DEFAULT,
-            user: "postgres".to_owned(),
+            user: User::default(),
             database: "postgres".to_owned(),
             database_id: 0,
             schemas: vec!["public".to_owned()],
@@ -67,5 +70,34 @@ impl Default for Facts {
             check_bodies: false,
             extensions: Arc::default(),
         }
+    }
+}
+
+/// The user of a statement.
+#[derive(Clone, Debug)]
+pub struct User {
+    /// `current_user`.
+    pub current: Arc<str>,
+    /// `session_user`.
+    pub session: Arc<str>,
+    /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
+    pub authority: Option<Arc<dyn Authority>>,
+}
+
+impl User {
+    /// The user that `authority` answers for.
+    pub fn of(authority: Arc<dyn Authority>) -> Self {
+        User {
+            current: authority.user_name().into(),
+            session: authority.session_user_name().into(),
+            authority: Some(authority),
+        }
+    }
+}
+
+impl Default for User {
+    fn default() -> Self {
+        static POSTGRES: LazyLock<Arc<str>> = LazyLock::new(|| "postgres".into());
+        User { current: Arc::clone(&POSTGRES), session: Arc::clone(&POSTGRES), authority: None }
     }
 }

@@ -15,11 +15,12 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 
 use crate::{
     Facts, Host, Names, NoHost,
+    authority::Authority,
     facts::VERSION,
     fifteen,
-    host::Renamed,
     oids::{self, PG_CATALOG},
     own::{self, Around},
+    settings::Assignment,
     statement::{Rows, Tables},
     types,
 };
@@ -27,6 +28,17 @@ use crate::{
 /// The transaction whose rows everybody sees.
 const FROZEN: u32 = 2;
 const SEARCH_PATH: &str = "search_path";
+/// Settings that a function cannot have its own value of.
+const FIXED_SETTINGS: [&str; 8] = [
+    "timezone",
+    "datestyle",
+    "intervalstyle",
+    "extra_float_digits",
+    "bytea_output",
+    "default_text_search_config",
+    "role",
+    "session_authorization",
+];
 /// The schemas that every database has.
 const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast", 99), ("public", 2200)];
 
@@ -34,8 +46,6 @@ const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast"
 pub(crate) struct Here<'a> {
     pub(crate) facts: &'a Facts,
     names: Known<'a>,
-    /// The search path, where a function has changed it.
-    schemas: Option<Vec<String>>,
     host: &'a dyn Host,
     tables: Option<&'a Tables>,
     zone: OnceCell<Rc<dyn TimeZone>>,
@@ -98,8 +108,8 @@ pub(crate) struct Running {
     pub changes: Cell<u64>,
     /// Statements of functions in SQL.
     pub queries: RefCell<HashMap<QueryKey, Rc<Query>>>,
-    /// The search paths from before functions that have their own; `None` for others.
-    paths: RefCell<Vec<Option<Vec<String>>>>,
+    /// The search path of the function that runs, where no session keeps it.
+    path: RefCell<Option<Vec<String>>>,
 }
 
 impl<'a> Here<'a> {
@@ -113,10 +123,10 @@ impl<'a> Here<'a> {
     }
     fn with_types(facts: &'a Facts, names: Option<Arc<Names>>) -> Self {
         types::use_learned();
+        facts.user.authority.iter().for_each(|authority| authority.role_names().install());
         Here {
             facts,
             names: Known::Types(names),
-            schemas: None,
             host: &NoHost,
             tables: None,
             zone: OnceCell::new(),
@@ -142,16 +152,16 @@ impl<'a> Here<'a> {
         Here { functions, ..self }
     }
     /// From now on names mean something else.
-    pub(crate) fn rename(&self, Renamed { names, schemas }: &Renamed) {
+    pub(crate) fn rename(&self, names: &Arc<Names>) {
         let mut last = self;
         while let Some(later) = last.later.get() {
             last = later;
         }
         types::use_names(names);
+        self.authority().iter().for_each(|authority| authority.role_names().install());
         let new = Here {
             facts: self.facts,
             names: Known::Shared(Arc::clone(names)),
-            schemas: Some(schemas.clone()),
             host: self.host,
             tables: self.tables,
             zone: OnceCell::new(),
@@ -174,6 +184,27 @@ impl<'a> Here<'a> {
         }
     }
 
+    /// The current user's authority. A function may have changed the user since the statement began.
+    pub(crate) fn authority(&self) -> Option<Arc<dyn Authority>> {
+        self.host.authority().or_else(|| self.facts.user.authority.clone())
+    }
+    /// Runs the body of a user's function with the function's settings, and as its owner if it is SECURITY DEFINER.
+    pub(crate) fn within<T>(&self, function: u32, body: impl FnOnce() -> Result<T>) -> Result<T> {
+        let known = self.now().names().and_then(|names| names.catalog().function(function));
+        let Some(known) = known.filter(|known| known.secdef || !known.config.is_empty()) else { return body() };
+        let before = rupg_func::Session::schemas(self);
+        self.host.enter_function(&known.config, known.secdef.then_some(function))?;
+        let said = known.config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
+        let unquoted = |name: &str| name.trim().trim_matches('"').replace("\"\"", "\"");
+        let outer = said.map(|said| self.calls.path.replace(Some(said.split(',').map(unquoted).collect())));
+        // Statements that were analysed under one search path must not run under another.
+        let moved = u64::from(rupg_func::Session::schemas(self) != before);
+        self.calls.changes.set(self.calls.changes.get() + moved);
+        let result = body();
+        self.calls.changes.set(self.calls.changes.get() + moved);
+        outer.into_iter().for_each(|outer| *self.calls.path.borrow_mut() = outer);
+        self.host.leave_function().and(result)
+    }
     pub(crate) fn host(&self) -> &dyn Host {
         self.host
     }
@@ -226,16 +257,17 @@ impl rupg_func::Session for Here<'_> {
         self.facts.statement_start
     }
     fn user(&self) -> Cow<'_, str> {
-        Cow::Borrowed(&self.facts.user)
+        self.host.authority().map_or(Cow::Borrowed(&*self.facts.user.current), |authority| authority.user_name().into())
     }
     fn session_user(&self) -> &str {
-        &self.facts.user
+        &self.facts.user.session
     }
     fn database(&self) -> &str {
         &self.facts.database
     }
     fn schemas(&self) -> Vec<String> {
-        self.schemas.as_ref().unwrap_or(&self.facts.schemas).clone()
+        let of_session = self.host.authority().map(|authority| authority.schemas());
+        of_session.or_else(|| self.calls.path.borrow().clone()).unwrap_or_else(|| self.facts.schemas.clone())
     }
     fn backend_pid(&self) -> i32 {
         self.facts.pid
@@ -304,23 +336,9 @@ impl rupg_func::Session for Here<'_> {
         }
         self.functions.values(self, function, (types, gives), arguments)
     }
-    fn start_function_call(&self, config: &[String], _: Option<u32>) -> Result<()> {
-        let now = self.now();
-        let before = rupg_func::Session::schemas(now);
-        let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
-        let names = Arc::clone(now.shared_names()?);
-        if let Some(said) = said {
-            let unquoted = |name: &str| name.trim().trim_matches('"').replace("\"\"", "\"");
-            self.rename(&Renamed { names, schemas: said.split(',').map(unquoted).collect() });
-        }
-        self.calls.paths.borrow_mut().push(said.map(|_| before));
+    /// [`Here::within`] does it: the engine does not say here which function begins, and calls no trigger this way.
+    fn start_function_call(&self, _: &[String], _: Option<u32>) -> Result<()> {
         Ok(())
-    }
-    fn end_function_call(&self) {
-        let before = self.calls.paths.borrow_mut().pop().flatten();
-        if let (Some(schemas), Ok(names)) = (before, self.now().shared_names().map(Arc::clone)) {
-            self.rename(&Renamed { names, schemas });
-        }
     }
     fn call_sql_function(&self, function: u32, types: &[u32], arguments: &[Value]) -> Result<(Vec<u32>, Rows)> {
         self.functions.rows(self, function, types, arguments)
@@ -352,22 +370,15 @@ impl rupg_analyze::Env for Here<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// SET in CREATE FUNCTION: its schemas, and nothing else yet.
+    /// SET in CREATE FUNCTION. 0A000 for the settings in [`Facts`], which do not change during a statement.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
-        let name = set.name.as_deref().unwrap_or_default().to_ascii_lowercase();
-        if name != SEARCH_PATH {
+        let Assignment { name, value } = Assignment::of(set)?;
+        let name = name.unwrap_or_default();
+        if FIXED_SETTINGS.contains(&name.as_str()) {
             let message = format!("SET {name} of a function is not supported yet");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let schema = |node: &rupg_sql::nodes::Node| match node {
-            rupg_sql::nodes::Node::A_Const(constant) => match &constant.val {
-                Some(rupg_sql::nodes::Node::String(name)) => Some(rupg_func::quote_identifier(name).to_string()),
-                _ => None,
-            },
-            _ => None,
-        };
-        let schemas: Vec<String> = set.args.iter().flatten().filter_map(schema).collect();
-        Ok((name, (!schemas.is_empty()).then(|| schemas.join(", "))))
+        Ok((name, value))
     }
     fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
         rupg_exec::evaluate(expr, self)

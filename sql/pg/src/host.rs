@@ -7,6 +7,7 @@ use rupg_types::Value;
 
 use crate::{
     Facts, Names,
+    authority::Authority,
     statement::{Rows, Statement},
 };
 
@@ -30,20 +31,17 @@ pub struct Done {
     /// How many it read or wrote.
     pub count: u64,
     /// What names mean from now on; `None` when they mean what they did.
-    pub names: Option<Renamed>,
-}
-
-/// What names mean since a function has changed the schema.
-#[derive(Clone, Debug)]
-pub struct Renamed {
-    /// The names.
-    pub names: Arc<Names>,
-    /// [`Facts::schemas`].
-    pub schemas: Vec<String>,
+    pub names: Option<Arc<Names>>,
 }
 
 /// What functions do beyond computing. Called on the thread that runs the statement; may wait.
 pub trait Host: Send + Sync {
+    /// The session's user and search path as they are now. `None`: there is no session.
+    fn authority(&self) -> Option<Arc<dyn Authority>>;
+    /// A function begins that has settings (`name=value`) or is SECURITY DEFINER. `definer` is then the function's oid.
+    fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
+    /// The function of the last [`Host::enter_function`] has ended.
+    fn leave_function(&self) -> Result<()>;
     /// nextval of the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
     /// currval of it; of the session's last one without a name.
@@ -74,6 +72,15 @@ fn refused<T>(what: &str) -> Result<T> {
 }
 
 impl Host for NoHost {
+    fn authority(&self) -> Option<Arc<dyn Authority>> {
+        None
+    }
+    fn enter_function(&self, _: &[String], _: Option<u32>) -> Result<()> {
+        Ok(())
+    }
+    fn leave_function(&self) -> Result<()> {
+        Ok(())
+    }
     fn next_value(&self, _: &str, _: &str) -> Result<i64> {
         refused("a sequence")
     }

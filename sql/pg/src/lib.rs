@@ -16,6 +16,7 @@
 //!   io  tables  definitions                                 values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  objects  system_rows                          parsed → analysed; CREATE, ALTER, DROP
+//!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
 //!   own  system  once  scans                                what FlareDB answers otherwise than they do
 //!   host  statement  tree  names  types  facts              data
@@ -29,8 +30,10 @@
 //!
 //! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
 
+pub mod access;
 pub mod alter_family;
 mod analysis;
+pub mod authority;
 mod calls;
 pub mod computation;
 pub mod copy;
@@ -61,11 +64,16 @@ pub mod oids;
 mod once;
 pub mod own;
 pub mod parsed;
+pub mod policy;
+mod privileges;
 pub mod relations;
 pub mod role;
+mod row_security;
 mod run;
 pub mod scans;
+pub mod securables;
 mod session_types;
+pub mod settings;
 mod settle;
 mod standard;
 pub mod statement;
@@ -86,19 +94,19 @@ pub use cursor::{Declare, Fetch, Motion};
 pub use databases::DatabaseStatement;
 pub use datetime::Zone;
 pub use definitions::{Altered, Shown, ShownExpression, ShownIndex};
-pub use facts::Facts;
-pub use host::{Done, Host, NoHost, Renamed, Run};
+pub use facts::{Facts, User};
+pub use host::{Done, Host, NoHost, Run};
 pub use inner::{Explain, Inner, Prepare};
 pub use like::{CreateLike, Like};
 pub use locks::Marked;
 pub use names::{Names, NewColumn, Unique};
 pub use objects::{Defined, Object, ObjectKind};
 pub use parsed::{Kind, Parsed, WriteKind, first_parameter, parse, quoted};
-pub use role::{Password, RoleName, RoleOptions, RoleStatement, without_passwords};
+pub use role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, without_passwords};
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
 pub use scans::{Scan, Source};
-pub use statement::{Column, Conflict, Merged, Rows, Statement, Tables, Write, Written};
+pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, Write, Written};
 pub use system::SystemColumns;
 pub use tree::Strength;
 pub use triggers::{Event, Fired, fire};

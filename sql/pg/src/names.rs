@@ -94,6 +94,22 @@ impl Names {
         std::iter::once("public".to_owned()).chain(made).collect()
     }
 
+    /// Analyses an expression of a table in the schema `own`. Such an expression is kept without a search path.
+    ///
+    /// The path begins with `public` and `own`. It grows by one of `schemas` at a time, until `analyse` succeeds.
+    /// So an overload in a stranger's schema cannot take the place of a function that was found before.
+    pub fn searching<T>(
+        mut schemas: Vec<String>,
+        own: &str,
+        mut analyse: impl FnMut(Vec<String>) -> Result<T>,
+    ) -> Result<T> {
+        let is_far = |schema: &String| schema != "public" && schema != own;
+        schemas.sort_by_key(is_far);
+        let near = schemas.partition_point(|schema| !is_far(schema));
+        let found = (near..schemas.len()).find_map(|length| analyse(schemas[..length].to_vec()).ok());
+        found.map_or_else(|| analyse(schemas), Ok)
+    }
+
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
@@ -179,6 +195,11 @@ impl Names {
         let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
         self.call(oid, schema, name);
         Ok(())
+    }
+
+    /// The view with this oid has a boolean option on: `security_barrier`, `security_invoker`.
+    pub fn view_has_option(&self, view: u32, option: &str) -> bool {
+        self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
     }
 
     /// How many columns a table has.

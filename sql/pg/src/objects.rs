@@ -3,7 +3,10 @@
 //!
 //! An object has an id of its own, from which its oids follow: they are the same wherever and whenever it is made again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use rupg_catalog::{
     Catalog, Function, Operator, PG_CONSTRAINT, RangePart, RelKind, Relation, Rule, Schema, Trigger, Type,
@@ -40,6 +43,8 @@ pub enum ObjectKind {
     Database,
     /// The query of a materialized view, as a view that no statement names.
     Query,
+    /// A condition of a policy, as a view that no statement names.
+    Condition,
     /// An operator class, with its family.
     OperatorClass,
     /// An extension. What it has made are objects of their own.
@@ -185,6 +190,26 @@ fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     Ok(())
 }
 
+/// 42725 when a stored statement of object `id` has changed another function or view. Its name means something else than when it was checked.
+fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
+    let is_other = |oid: u32| object_of(oid) != Some(id);
+    let function = before.functions().find(|old| is_other(old.oid) && after.function(old.oid) != Some(old));
+    let is_same = |old: &Relation, new: &Relation| {
+        (&old.name, old.namespace, &old.view, &old.options) == (&new.name, new.namespace, &new.view, &new.options)
+    };
+    let relation = before
+        .relations()
+        .find(|old| is_other(old.oid) && !after.relation(old.oid).is_some_and(|new| is_same(old, new)));
+    match function.map(|function| &function.name).or(relation.map(|relation| &relation.name)) {
+        Some(name) => Err(Error::new(
+            SqlState::AMBIGUOUS_FUNCTION,
+            format!("the name {name} is ambiguous in the definition of an object"),
+        )
+        .with_hint("Name the object with its schema.")),
+        None => Ok(()),
+    }
+}
+
 /// What an object is, by its rows.
 fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     let room = oids::of_object(id);
@@ -296,8 +321,15 @@ impl Names {
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for text in statements {
             for parsed in parse(text)? {
+                let before = Arc::clone(self.catalog());
                 self.run(&parsed, &facts)?;
+                check_confined(id, &before, self.catalog())?;
             }
+        }
+        // See `privileges`.
+        let oid = oids::oid_of_relation(id);
+        if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
+            self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
         }
         self.catalog_mut().set_next_oid(others);
         Ok(())

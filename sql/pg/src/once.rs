@@ -7,7 +7,7 @@
 //! The engine behind the door puts a copy of such a query wherever it is read. Here it becomes one of the statements that run before
 //! ([`crate::Statement::before`]), as those are that change rows: its rows are kept for all readers.
 
-use rupg_analyze::{Cte, CteRef, Query, Relation};
+use rupg_analyze::{CteRef, Query, Relation};
 
 use crate::{tree, walk::each_relation};
 
@@ -51,17 +51,7 @@ pub(crate) fn keep(query: &mut Query) {
     for (number, known) in found.iter().enumerate() {
         let mut inner = known.query.clone();
         each_relation(&mut inner, &mut |relation| settle(relation, &found));
-        query.ctes.push(Cte {
-            name: known.name.clone(),
-            aliases: Vec::new(),
-            columns: Vec::new(),
-            query: Box::new(inner),
-            recursive: false,
-            materialized: Some(true),
-            search: None,
-            cycle: None,
-            write: Some(number),
-        });
+        query.ctes.push(tree::with_query(&known.name, inner, Some(number)));
     }
 }
 

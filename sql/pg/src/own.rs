@@ -37,17 +37,22 @@ enum Run {
     Set(fn(&[Value]) -> Vec<Value>),
     /// What PostgreSQL 15 gives where newer versions give something else; `None`: they do not differ.
     Fifteen(fn(&[Value]) -> Result<Option<Value>>),
+    /// The value of newer versions, changed to that of PostgreSQL 15.
+    Amended(fn(Value) -> Value),
     /// From values of these types.
     Typed(fn(&[u32], &[Value]) -> Result<Value>),
     /// Rows of JSON.
     JsonRows(Form),
 }
 
+/// `current_setting(text)` and `current_setting(text, boolean)`.
+const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// `unnest(anyarray)`.
 const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
-const FUNCTIONS: [(u32, Run); 28] = [
+const FUNCTIONS: [(u32, Run); 29] = [
+    (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Typed(|_, arguments| json_subscripts::set_element(arguments))),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
@@ -98,7 +103,7 @@ fn replacement(function: u32) -> Option<Run> {
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
-pub const SESSIONS: [&str; 49] = [
+pub const SESSIONS: [&str; 50] = [
     "col_description",
     "current_setting",
     "format_type",
@@ -144,6 +149,7 @@ pub const SESSIONS: [&str; 49] = [
     "pg_total_relation_size",
     "pg_try_advisory_*",
     "pg_type_is_visible",
+    "row_security_active",
     "set_config",
     "shobj_description",
     "txid_current",
@@ -228,16 +234,16 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         return Ok(values);
     }
     let oid = original(function);
+    let newer = || {
+        rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
+    };
     let value = match replacement(oid) {
         Some(Run::Set(run)) => return Ok(run(arguments)),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
-        Some(Run::Fifteen(run)) => match run(arguments)? {
-            Some(value) => value,
-            None => {
-                let unknown = || Error::internal(format!("function {oid} has no body"));
-                rupg_func::kernel(oid).ok_or_else(unknown)?(call, arguments)?
-            }
-        },
+        Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Run::Amended(amend)) => amend(newer()?),
+        // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
+        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
         Some(Run::Typed(run)) => run(call.args, arguments)?,
         _ => value(function, arguments, around)?,
     };
@@ -256,7 +262,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
             _ => Ok(Value::Null),
         },
         Run::Session(run) => run(arguments, around),
-        Run::Set(_) | Run::Fifteen(_) | Run::Typed(_) | Run::JsonRows(_) => {
+        Run::Set(_) | Run::Fifteen(_) | Run::Amended(_) | Run::Typed(_) | Run::JsonRows(_) => {
             Err(Error::internal("a function that runs elsewhere"))
         }
     }
@@ -270,6 +276,20 @@ fn in_hash_partition(types: &[u32], arguments: &[Value]) -> Result<Value> {
     };
     let key: Vec<(u32, Value)> = types.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
     Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
+}
+
+fn is_custom(arguments: &[Value]) -> bool {
+    arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
+}
+
+/// `acldefault` without the privilege MAINTAIN, which came with PostgreSQL 17.
+fn without_maintain(mut acl: Value) -> Value {
+    if let Value::Array(items) = &mut acl {
+        for item in items.values.iter_mut().flatten() {
+            *item = Value::text(item.as_str().unwrap_or_default().replace("=arwdDxtm/", "=arwdDxt/"));
+        }
+    }
+    acl
 }
 
 fn elements(arguments: &[Value]) -> Vec<Value> {

@@ -1,15 +1,15 @@
-//! Statements about roles: CREATE, ALTER and DROP of ROLE, USER and GROUP; and texts without the passwords that they say.
+//! Statements about roles: CREATE, ALTER and DROP of ROLE, USER and GROUP, memberships, settings; and texts without their passwords.
 
 use std::fmt;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
     Lexer,
-    nodes::{Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
+    nodes::{GrantRoleStmt, Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
     token,
 };
 
-use crate::parsed::parse;
+use crate::{parsed::parse, settings::Assignment};
 
 /// What PASSWORD says.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,15 +52,38 @@ pub struct RoleOptions {
     pub valid_until: Option<String>,
     /// SYSID, which PostgreSQL reads and does not follow.
     pub has_sysid: bool,
+    /// IN ROLE: the roles that the role becomes a member of.
+    pub member_of: Vec<RoleName>,
+    /// ROLE: the role's new members.
+    pub members: Vec<RoleName>,
+    /// ADMIN: the role's new members with the admin option.
+    pub admins: Vec<RoleName>,
 }
 
-/// Which role ALTER changes.
+/// A role as a statement names it. PUBLIC is the name `public`, which no role can have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleName {
     /// By its name.
     Named(String),
-    /// CURRENT_ROLE, CURRENT_USER, SESSION_USER.
+    /// CURRENT_ROLE, CURRENT_USER.
     Current,
+    /// SESSION_USER.
+    Session,
+}
+
+/// GRANT and REVOKE of roles; ALTER GROUP … ADD USER and DROP USER.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MembershipChange {
+    /// GRANT; otherwise REVOKE.
+    pub grants: bool,
+    /// The roles that get or lose members.
+    pub roles: Vec<RoleName>,
+    /// The members.
+    pub members: Vec<RoleName>,
+    /// WITH ADMIN OPTION, or ADMIN OPTION FOR.
+    pub admin: bool,
+    /// GRANTED BY.
+    pub grantor: Option<RoleName>,
 }
 
 /// One of these statements.
@@ -87,6 +110,19 @@ pub enum RoleStatement {
         /// Its new name.
         to: String,
     },
+    /// A change of memberships, and its command tag.
+    Membership(MembershipChange, &'static str),
+    /// ALTER ROLE … SET and ALTER DATABASE … SET: a default for new sessions.
+    Set {
+        /// `None`: all roles.
+        role: Option<RoleName>,
+        /// `None`: all databases.
+        database: Option<String>,
+        /// The change.
+        assignment: Assignment,
+        /// The command tag.
+        tag: &'static str,
+    },
     /// DROP ROLE.
     Drop {
         /// The roles, in the order of the text.
@@ -101,11 +137,13 @@ impl RoleStatement {
     pub fn is_begun_by(text: &str) -> bool {
         let mut lexer = Lexer::new(text);
         let mut next = || lexer.next_token().map_or(0, |token| token.kind);
-        matches!(next(), token::CREATE | token::ALTER | token::DROP) && is_role(next())
+        match (next(), next()) {
+            (token::GRANT | token::REVOKE, _) | (token::ALTER, token::DATABASE) => true,
+            (first, second) => matches!(first, token::CREATE | token::ALTER | token::DROP) && is_role(second),
+        }
     }
 
-    /// Of a text that is one statement; `None` when it is another one. 42601 with the position in bytes, 0A000 for memberships and settings
-    /// of roles.
+    /// Of a text that is one statement; `None` when it is another one. 42601 with the position in bytes.
     pub fn parse(text: &str) -> Result<Option<Self>> {
         let Some(statement) = parse(text)?.pop() else { return Ok(None) };
         let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
@@ -117,7 +155,15 @@ impl RoleStatement {
             }
             Node::AlterRoleStmt(alter) => {
                 let role = alter.role.as_deref().map_or(RoleName::Current, role_name);
-                RoleStatement::Alter { role, options: RoleOptions::parse(&alter.options)? }
+                let options = RoleOptions::parse(&alter.options)?;
+                if options.members.is_empty() {
+                    return Ok(Some(RoleStatement::Alter { role, options }));
+                }
+                let (grants, members) = (alter.action > 0, options.members);
+                RoleStatement::Membership(
+                    MembershipChange { grants, roles: vec![role], members, admin: false, grantor: None },
+                    "ALTER ROLE",
+                )
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
                 RoleStatement::Rename { role: said(&rename.subname), to: said(&rename.newname) }
@@ -134,9 +180,49 @@ impl RoleStatement {
                 }
                 RoleStatement::Drop { roles, if_exists: drop.missing_ok }
             }
-            Node::AlterRoleSetStmt(_) => return Err(missing("ALTER ROLE … SET")),
+            Node::GrantRoleStmt(grant) => RoleStatement::Membership(
+                MembershipChange::of(grant)?,
+                if grant.is_grant { "GRANT ROLE" } else { "REVOKE ROLE" },
+            ),
+            Node::AlterRoleSetStmt(alter) => {
+                let Some(set) = &alter.setstmt else { return Ok(None) };
+                let (role, database) =
+                    (alter.role.as_deref().map(role_name), alter.database.as_deref().map(str::to_owned));
+                RoleStatement::Set { role, database, assignment: Assignment::of(set)?, tag: "ALTER ROLE" }
+            }
+            Node::AlterDatabaseSetStmt(alter) => {
+                let Some(set) = &alter.setstmt else { return Ok(None) };
+                let database = Some(said(&alter.dbname));
+                RoleStatement::Set { role: None, database, assignment: Assignment::of(set)?, tag: "ALTER DATABASE" }
+            }
             _ => return Ok(None),
         }))
+    }
+}
+
+impl MembershipChange {
+    fn of(grant: &GrantRoleStmt) -> Result<Self> {
+        let role = |node: &Node| match node {
+            Node::AccessPriv(role) if role.cols.is_empty() => {
+                Ok(RoleName::Named(role.priv_name.as_deref().unwrap_or_default().to_owned()))
+            }
+            _ => Err(Error::new(
+                SqlState::INVALID_GRANT_OPERATION,
+                "column names cannot be included in GRANT/REVOKE ROLE",
+            )),
+        };
+        // The grammar also takes the options of PostgreSQL 16.
+        let is_admin = |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("admin") && said.arg == Some(Node::Boolean(grant.is_grant)));
+        if !grant.opt.iter().flatten().all(is_admin) {
+            return Err(missing("an option of a membership other than ADMIN OPTION"));
+        }
+        Ok(MembershipChange {
+            grants: grant.is_grant,
+            roles: grant.granted_roles.iter().flatten().map(role).collect::<Result<_>>()?,
+            members: role_names(&grant.grantee_roles),
+            admin: !grant.opt.is_empty(),
+            grantor: grant.grantor.as_deref().map(role_name),
+        })
     }
 }
 
@@ -151,9 +237,10 @@ impl RoleOptions {
                 return Err(error.with_position(usize::try_from(option.location).ok()));
             }
             seen.push(name);
-            let (mut on, mut number, mut text) = (None, None, None);
+            let (mut on, mut number, mut text, mut roles) = (None, None, None, Vec::new());
             match &option.arg {
                 Some(Node::Boolean(said)) => on = Some(*said),
+                Some(Node::List(said)) => roles = role_names(said),
                 Some(Node::Integer(said)) => number = Some(*said),
                 Some(Node::String(said)) => text = Some(said.to_string()),
                 _ => {}
@@ -170,18 +257,27 @@ impl RoleOptions {
                 "password" => options.password = Some(text.map_or(Password::Removed, Password::Said)),
                 "validUntil" => options.valid_until = text,
                 "sysid" => options.has_sysid = true,
-                _ => return Err(missing("membership in roles")),
+                "addroleto" => options.member_of = roles,
+                "rolemembers" => options.members = roles,
+                "adminmembers" => options.admins = roles,
+                _ => return Err(missing(&format!("the option {name} of a role"))),
             }
         }
         Ok(options)
     }
 }
 
-fn role_name(role: &RoleSpec) -> RoleName {
+pub(crate) fn role_names(list: &[Option<Node>]) -> Vec<RoleName> {
+    let name = |node: &Node| if let Node::RoleSpec(role) = node { Some(role_name(role)) } else { None };
+    list.iter().flatten().filter_map(name).collect()
+}
+
+pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
     match role.roletype {
         RoleSpecType::ROLESPEC_CSTRING => RoleName::Named(role.rolename.as_deref().unwrap_or_default().to_owned()),
         // There is no role of that name, and none can be made.
         RoleSpecType::ROLESPEC_PUBLIC => RoleName::Named("public".to_owned()),
+        RoleSpecType::ROLESPEC_SESSION_USER => RoleName::Session,
         _ => RoleName::Current,
     }
 }
@@ -247,8 +343,8 @@ mod tests {
         assert_eq!(parsed("CREATE USER MAPPING FOR a SERVER s"), None);
         let state = |text: &str| RoleStatement::parse(text).unwrap_err().state().as_str().to_owned();
         assert_eq!(state("CREATE ROLE a LOGIN NOLOGIN"), "42601");
-        assert_eq!(state("CREATE ROLE a IN ROLE b"), "0A000");
-        assert_eq!(state("ALTER ROLE a SET work_mem = 1"), "0A000");
+        assert_eq!(state("GRANT a TO b WITH INHERIT FALSE"), "0A000");
+        assert_eq!(state("ALTER ROLE a SET work_mem FROM CURRENT"), "0A000");
         assert_eq!(state("DROP ROLE current_user"), "22023");
     }
 

@@ -12,9 +12,11 @@ use crate::{
     here::Here,
     host::Run,
     parsed::WriteKind,
-    statement::{Merged, Rows, Statement, Tables, Written, action},
+    scans::{Scan, Source},
+    statement::{Merged, RowCheck, Rows, Statement, Tables, Written, action},
     system,
-    walk::clauses,
+    tree::{Gate, Query, Target},
+    walk::{clauses, row_checks},
 };
 
 impl Statement {
@@ -113,10 +115,46 @@ impl Statement {
         self.plan(run, &here)?.view_check(rows, &run.parameters, &here)
     }
 
+    /// 42501 for a row that the policies forbid. The rows have the columns of the statement's table, and belong to the table `member`.
+    pub fn check_rows(
+        &self,
+        run: &Run,
+        tables: &Tables,
+        check: RowCheck,
+        (member, mut rows): (u32, Rows),
+    ) -> Result<()> {
+        let Some((_, query)) = row_checks(&self.query).find(|(name, _)| *name == check.name()) else { return Ok(()) };
+        let here = calls::running(&run.facts, &self.names, &*run.host, tables);
+        rows.iter_mut().for_each(|row| row.push(Value::Oid(member)));
+        for results in rupg_exec::prepare(query.clone(), &here)?.returning(rows, &[], &here)? {
+            let mut conditions = clauses(query).flat_map(|clause| &clause.targets).zip(results);
+            if let Some((failed, _)) = conditions.find(|(_, result)| *result != Value::Bool(true)) {
+                return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, failed.name.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces each [`Source::Computed`] by its value. A source that fails stays: the statement reports the error if a row needs the value.
+    pub fn compute_sources(&self, run: &Run, scans: &mut [Scan]) {
+        let tables = Tables::default();
+        let here = calls::running(&run.facts, &self.names, &*run.host, &tables);
+        for (_, source) in scans.iter_mut().flat_map(|scan| &mut scan.equal) {
+            let Source::Computed(expr) = source else { continue };
+            let target = Target { name: String::new(), expr: (**expr).clone(), origin: None, junk: false };
+            let plan = rupg_exec::prepare(Query { targets: vec![target], ..Query::default() }, &here);
+            if let Ok(rows) = plan.and_then(|plan| plan.run_unchecked(&run.parameters, &here)) {
+                *source = Source::Values(expr.ty, rows.concat());
+            }
+        }
+    }
+
     fn plan(&self, run: &Run, here: &Here<'_>) -> Result<Plan> {
         let plan = rupg_exec::prepare(self.query.clone(), here)?;
         // Joins of the tables of a view begin with those that the statement's conditions are about.
-        let plan = if system::has_view(&self.query) { plan.fold(Some(&run.parameters), here)? } else { plan };
+        // Folding merges subqueries, which would carry conditions past a barrier.
+        let folds = system::has_view(&self.query) && !Gate::has_barrier(&self.query);
+        let plan = if folds { plan.fold(Some(&run.parameters), here)? } else { plan };
         Ok(plan.unchecked().with_written(run.written.clone()))
     }
 

@@ -7,11 +7,18 @@
 //! Only equality counts: it is never true of a NULL, so a row that fails it in WHERE is no matter on whichever side of a join its table
 //! stands. The engine looks at all conditions again; what is not understood here costs time, never a row.
 
-use rupg_analyze::{BoolOp, Expr, ExprKind, FromItem, FuncForm, JoinKind, Query, Var};
+use rupg_analyze::{BoolOp, Expr, ExprKind, FromItem, FuncForm, JoinKind, Query, SubLinkKind, Var};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use crate::{oids::is_system, statement::Statement, system, walk::clauses};
+use crate::{
+    oids::is_system,
+    statement::Statement,
+    system,
+    tree::{Gate, Volatility, behaviour, is_closed},
+    types,
+    walk::{clauses, row_checks},
+};
 
 /// One place where a statement reads a table.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +38,8 @@ pub enum Source {
     Values(u32, Vec<Value>),
     /// A parameter's, from 0; an array stands for its elements.
     Parameter(usize),
+    /// The value of an expression that is the same for all rows; see [`Statement::compute_sources`].
+    Computed(Box<Expr>),
     /// Those that the rows of another place have in this column.
     Column {
         /// The place, by its number.
@@ -43,6 +52,7 @@ pub enum Source {
 impl Statement {
     /// The places where it reads tables, and what is known of the rows that count there.
     pub fn scans(&self) -> Vec<Scan> {
+        types::use_names(&self.names);
         of(&self.query)
     }
 }
@@ -50,7 +60,7 @@ impl Statement {
 /// The places of a statement, in a fixed order.
 fn of(query: &Query) -> Vec<Scan> {
     let mut walk = Walk::default();
-    if system::has_view(query) {
+    if system::has_view(query) && !Gate::has_barrier(query) {
         // What the statement says of a view's columns is about the tables of the view.
         let mut merged = query.clone();
         rupg_opt::merge_from(&mut merged, &|_| false);
@@ -58,6 +68,7 @@ fn of(query: &Query) -> Vec<Scan> {
     } else {
         walk.query(query, false);
     }
+    row_checks(query).for_each(|(_, check)| walk.query(check, true));
     walk.scans
 }
 
@@ -66,6 +77,8 @@ struct Walk {
     scans: Vec<Scan>,
     /// For each query around a place: which scan each of its relations is.
     levels: Vec<Vec<Option<usize>>>,
+    /// The gates among the relations of the query whose conditions are being read.
+    gates: Vec<usize>,
 }
 
 impl Walk {
@@ -83,6 +96,8 @@ impl Walk {
             }));
         }
         self.levels.push(own);
+        let is_gate = |at: &usize| Gate::of(&FromItem::Relation(*at), &query.relations).is_some();
+        self.gates = (0..query.relations.len()).filter(is_gate).collect();
         query.filter.iter().for_each(|filter| self.condition(filter, &|_| true));
         query.from.iter().for_each(|item| self.join(item));
         query.relations.iter().filter_map(|relation| relation.subquery.as_ref()).for_each(|inner| {
@@ -123,6 +138,10 @@ impl Walk {
     fn condition(&mut self, expr: &Expr, counts: &dyn Fn(usize) -> bool) {
         match &expr.kind {
             ExprKind::Bool(BoolOp::And, parts) => parts.iter().for_each(|part| self.condition(part, counts)),
+            // A condition that waits for a barrier; the gate's column is false.
+            ExprKind::Bool(BoolOp::Or, parts) if parts.len() == 2 && self.is_gate(&parts[1]) => {
+                self.condition(&parts[0], counts)
+            }
             ExprKind::Func(call) if is_equality(&call.form) => {
                 if let [left, right] = &call.args[..] {
                     self.equal(left, right, counts);
@@ -141,6 +160,10 @@ impl Walk {
         }
     }
 
+    fn is_gate(&self, expr: &Expr) -> bool {
+        matches!(&expr.kind, ExprKind::Var(var) if var.levels_up == 0 && self.gates.contains(&var.relation))
+    }
+
     fn equal(&mut self, column: &Expr, other: &Expr, counts: &dyn Fn(usize) -> bool) {
         let Some((scan, at)) = self.own_column(column, counts) else { return };
         let (column, other) = (plain(column), plain(other));
@@ -155,6 +178,7 @@ impl Walk {
                 Some((other, column)) if other != scan => Source::Column { scan: other, column },
                 _ => return,
             },
+            _ if !is_system && is_stable(other) => Source::Computed(Box::new(other.clone())),
             _ => return,
         };
         self.scans[scan].equal.push((at, source));
@@ -183,6 +207,22 @@ fn relations(item: &FromItem, found: &mut Vec<usize>) {
             relations(&join.right, found);
         }
     }
+}
+
+/// The expression has one value during a run: `current_setting('app.tenant')::int`, `(SELECT auth.uid())`, `$1 + 1`.
+fn is_stable(expr: &Expr) -> bool {
+    if let ExprKind::SubLink(link) = &expr.kind {
+        let is_scalar = link.kind == SubLinkKind::Expr && link.query.relations.is_empty();
+        return is_scalar && link.query.exprs().into_iter().all(is_stable);
+    }
+    let mut closed = expr.clone();
+    closed.each_mut(0, &mut |expr, _| {
+        if matches!(expr.kind, ExprKind::Param(_)) {
+            expr.kind = ExprKind::Const(Value::Null);
+        }
+        false
+    });
+    is_closed(&closed) && behaviour(expr).0 < Volatility::Volatile
 }
 
 /// Without casts that change no value.

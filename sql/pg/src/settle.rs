@@ -6,7 +6,10 @@ use rupg_types::Value;
 use crate::{
     Facts, NoHost, calls,
     statement::{Rows, Statement, Tables},
-    tree::{Column, Expr, ExprKind, FromItem, Query, Relation, Target, Var, Volatility, behaviour, put_parameters},
+    tree::{
+        Column, Expr, ExprKind, FromItem, Query, Relation, Target, Var, Volatility, behaviour, is_closed,
+        put_parameters,
+    },
 };
 
 impl Statement {
@@ -55,23 +58,4 @@ impl Statement {
         };
         rupg_exec::prepare(query, &here)?.unchecked().run_unchecked(&[], &here)
     }
-}
-
-/// It reads nothing: no column, no row of a subquery, no other place of its statement.
-fn is_closed(expr: &Expr) -> bool {
-    let open = matches!(
-        expr.kind,
-        ExprKind::Var(_)
-            | ExprKind::Param(_)
-            | ExprKind::SubLink(_)
-            | ExprKind::SubColumn(_)
-            | ExprKind::Agg(_)
-            | ExprKind::Window(_)
-            | ExprKind::Grouping(_)
-            | ExprKind::PlaceHolder(_)
-            | ExprKind::CaseTest
-            | ExprKind::DomainValue
-            | ExprKind::CurrentOf(_)
-    ) || matches!(&expr.kind, ExprKind::Func(call) if call.retset);
-    !open && expr.children().into_iter().all(is_closed)
 }

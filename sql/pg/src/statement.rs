@@ -6,9 +6,15 @@ use std::{
 };
 
 use rupg_analyze::{MergeClause, MergeCommand, Query};
+use rupg_common::{Error, Result};
 use rupg_types::Value;
 
-use crate::{Names, extensions, oids::object_of, parsed::WriteKind, walk::visit};
+use crate::{
+    Names, extensions,
+    oids::object_of,
+    parsed::WriteKind,
+    walk::{row_checks, visit},
+};
 
 /// Rows of values.
 pub type Rows = Vec<Vec<Value>>;
@@ -20,6 +26,32 @@ pub type Tables = Arc<HashMap<u32, Rows>>;
 pub struct Statement {
     pub(crate) query: Query,
     pub(crate) names: Arc<Names>,
+    /// A privilege that the user lacks. PostgreSQL prepares such a statement and refuses to run it.
+    pub(crate) refusal: Option<Error>,
+}
+
+/// A check of rows against the policies of their table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowCheck {
+    /// The new rows of an insert.
+    Inserted,
+    /// The new rows of an update.
+    Updated,
+    /// The old rows that MERGE or ON CONFLICT is about to update.
+    BeforeUpdate,
+    /// The rows that MERGE is about to delete.
+    BeforeDelete,
+}
+
+impl RowCheck {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            RowCheck::Inserted => "\0inserted",
+            RowCheck::Updated => "\0updated",
+            RowCheck::BeforeUpdate => "\0before update",
+            RowCheck::BeforeDelete => "\0before delete",
+        }
+    }
 }
 
 /// A column of a result.
@@ -95,6 +127,21 @@ pub struct Conflict {
 }
 
 impl Statement {
+    /// 42501 when the user that the statement was analysed for may not run it.
+    pub fn check_privileges(&self) -> Result<()> {
+        self.refusal.clone().map_or(Ok(()), Err)
+    }
+
+    /// Policies demand this check of the written rows.
+    pub fn has_check(&self, check: RowCheck) -> bool {
+        row_checks(&self.query).any(|(name, _)| name == check.name())
+    }
+
+    /// Policies or WITH CHECK OPTION demand some check of the written rows.
+    pub fn checks_rows(&self) -> bool {
+        self.checks_views() || row_checks(&self.query).next().is_some()
+    }
+
     /// Types of the parameters.
     pub fn parameters(&self) -> &[u32] {
         &self.query.params
@@ -187,8 +234,11 @@ impl Statement {
         let mut writes: Vec<(usize, &Query)> =
             self.query.ctes.iter().filter_map(|cte| Some((cte.write?, &*cte.query))).collect();
         writes.sort_by_key(|(number, _)| *number);
-        let statement =
-            |(_, query): (usize, &Query)| Statement { query: query.clone(), names: Arc::clone(&self.names) };
+        let statement = |(_, query): (usize, &Query)| Statement {
+            query: query.clone(),
+            names: Arc::clone(&self.names),
+            refusal: None,
+        };
         writes.into_iter().map(statement).collect()
     }
 

@@ -54,7 +54,7 @@ pub(crate) fn has_view(query: &Query) -> bool {
 }
 
 /// `pg_class.oid` of a system table, as statements see it.
-fn shown_oid(oid: u32) -> u32 {
+pub(crate) fn shown_oid(oid: u32) -> u32 {
     let place = oids::system_place(oid).unwrap_or(0);
     match place.checked_sub(OWN) {
         Some(at) => relations::all().get(at as usize).map_or(0, |relation| relation.oid),

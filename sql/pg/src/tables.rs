@@ -62,7 +62,7 @@ impl Names {
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid_of(id));
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
-            self.make(&definition((schema, name), columns, by))?;
+            self.make_in(schema, &definition((schema, name), columns, by))?;
         } else {
             catalog.create_table(new)?;
         }
@@ -73,7 +73,7 @@ impl Names {
         let table = qualified(schema, name);
         for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
             self.catalog_mut().set_next_oid(unique.oid);
-            self.make(definition)?;
+            self.make_in(schema, definition)?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
             // A primary key first makes a NOT NULL constraint for each of its columns.
@@ -92,7 +92,7 @@ impl Names {
         for column in columns {
             if let Some(default) = &column.default {
                 let column = quoted(&column.name);
-                self.make(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+                self.make_in(schema, &format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
             }
         }
         for (number, _) in (1..).zip(columns).filter(|(_, column)| column.always) {
@@ -111,7 +111,7 @@ impl Names {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
         let made = format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
-        self.make(&made)?;
+        self.make_in(schema, &made)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }
@@ -127,9 +127,16 @@ impl Names {
 
     /// Runs statements that make or change objects.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
-        // A type is found in whatever schema it is.
-        let facts = Facts { schemas: self.schemas(), ..Facts::default() };
-        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
+        self.make_in("public", text)
+    }
+
+    /// The same for statements with expressions of a table in this schema.
+    fn make_in(&mut self, schema: &str, text: &str) -> Result<()> {
+        parse(text)?.iter().try_for_each(|parsed| {
+            Names::searching(self.schemas(), schema, |schemas| {
+                self.run(parsed, &Facts { schemas, ..Facts::default() }).map(drop)
+            })
+        })
     }
 
     /// There is no schema `public` any more.

@@ -2,6 +2,7 @@
 //!
 //! [`Statement::settled`] gives the tree of one run: parameters, the session's settings and the time have become constants.
 
+use rupg_analyze::{Cte, Write, WriteKind};
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::LockClauseStrength;
 use rupg_types::Value;
@@ -17,7 +18,7 @@ use crate::{
     oids::object_of,
     own,
     statement::{Rows, Statement},
-    walk::{clauses, visit},
+    walk::{clauses, row_checks, visit},
 };
 
 /// How often a function gives the same value for the same arguments.
@@ -105,15 +106,16 @@ pub(crate) fn put_parameters(query: &mut Query, parameters: &[Value]) {
 impl Statement {
     /// The clauses of a write read no table but the one that is written.
     pub fn settles_alone(&self) -> bool {
-        let link = |expr: &Expr| expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(()));
-        let reads = |query: &Query| query.exprs().into_iter().any(|expr| link(expr).is_some());
-        !clauses(&self.query).any(reads)
+        let mut all = clauses(&self.query).chain(row_checks(&self.query).flat_map(|(_, check)| clauses(check)));
+        !all.any(|query| query.exprs().into_iter().any(has_subquery))
     }
 
     /// It reads a table that no plan of columns knows: what statements in WITH have given, or one that functions ask for.
     pub fn is_plain(&self) -> bool {
         let mut plain = self.query.ctes.iter().all(|cte| cte.write.is_none());
         visit(&self.query, &mut |query| {
+            // Only the row engine keeps the order of conditions in a write through a view with `security_barrier`.
+            plain &= query.barrier.is_empty();
             plain &= query.relations.iter().all(|relation| relation.cte.as_ref().is_none_or(|cte| cte.write.is_none()));
         });
         plain
@@ -230,5 +232,109 @@ pub fn given(columns: Vec<Column>) -> Relation {
         tablesample: None,
         only: false,
         perm: None,
+    }
+}
+
+/// It reads nothing: no column, no row of a subquery, no other place of its statement.
+pub(crate) fn is_closed(expr: &Expr) -> bool {
+    let open = matches!(
+        expr.kind,
+        ExprKind::Var(_)
+            | ExprKind::Param(_)
+            | ExprKind::SubLink(_)
+            | ExprKind::SubColumn(_)
+            | ExprKind::Agg(_)
+            | ExprKind::Window(_)
+            | ExprKind::Grouping(_)
+            | ExprKind::PlaceHolder(_)
+            | ExprKind::CaseTest
+            | ExprKind::DomainValue
+            | ExprKind::CurrentOf(_)
+    ) || matches!(&expr.kind, ExprKind::Func(call) if call.retset);
+    !open && expr.children().into_iter().all(is_closed)
+}
+
+/// The expression holds a subquery.
+pub(crate) fn has_subquery(expr: &Expr) -> bool {
+    expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
+}
+
+/// A write of `table` without rows, whose RETURNING is `query`. The engine runs RETURNING over given rows.
+pub(crate) fn over_given(query: Query, table: u32) -> Query {
+    let write = Write {
+        kind: WriteKind::Delete,
+        table,
+        name: String::new(),
+        alias: None,
+        width: 0,
+        checks: Vec::new(),
+        unique: Vec::new(),
+        returning: Some(Box::new(query)),
+        foreign: Vec::new(),
+        on_conflict: None,
+        merge: None,
+        recheck: None,
+        updated: Vec::new(),
+        instead: false,
+        inherit: false,
+        view_check: None,
+        views: 0,
+    };
+    Query { write: Some(write), ..Query::default() }
+}
+
+/// A query of WITH. `write` is its number among the statements that run before the main statement.
+pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte {
+    Cte {
+        name: name.to_owned(),
+        aliases: Vec::new(),
+        columns: Vec::new(),
+        query: Box::new(query),
+        recursive: false,
+        materialized: Some(true),
+        search: None,
+        cycle: None,
+        write,
+    }
+}
+
+/// A relation of one row, whose one column is false. A table with row security is joined with a gate on its policies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// The policies are a condition like any other.
+    Filter,
+    /// No other condition may be tested before the policies.
+    Barrier,
+}
+
+impl Gate {
+    /// No statement can say these names.
+    fn name(self) -> &'static str {
+        match self {
+            Gate::Filter => "\0filter",
+            Gate::Barrier => "\0barrier",
+        }
+    }
+
+    /// The gate that an item of FROM is, with its place among `relations`.
+    pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, Gate)> {
+        let FromItem::Relation(at) = item else { return None };
+        let gate = [Gate::Filter, Gate::Barrier].into_iter().find(|gate| relations[*at].name == gate.name())?;
+        Some((*at, gate))
+    }
+
+    /// The query has a barrier somewhere.
+    pub(crate) fn has_barrier(query: &Query) -> bool {
+        let mut found = false;
+        visit(query, &mut |query| {
+            found |= query.relations.iter().any(|relation| relation.name == Gate::Barrier.name())
+        });
+        found
+    }
+
+    pub(crate) fn relation(self) -> Relation {
+        let column = Column { name: String::new(), ty: rupg_types::oid::BOOL, typmod: -1, not_null: false };
+        let values = Some(vec![vec![Expr::new(ExprKind::Const(Value::Bool(false)), column.ty)]]);
+        Relation { name: self.name().to_owned(), values, ..given(vec![column]) }
     }
 }

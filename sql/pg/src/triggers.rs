@@ -135,7 +135,7 @@ pub fn fire(
                 new: new.clone(),
                 old: old.clone(),
             };
-            let given = rupg_plpgsql::trigger(&calls, &call)?;
+            let given = here.within(trigger.function, || rupg_plpgsql::trigger(&calls, &call))?;
             if event.before && event.each_row {
                 match given {
                     None => {

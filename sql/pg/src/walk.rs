@@ -1,6 +1,6 @@
 //! Ways through a parsed statement and through an analysed one.
 
-use rupg_analyze::{ExprKind, Query, Relation};
+use rupg_analyze::{ExprKind, Query, Relation, Write};
 use rupg_sql::nodes::Node;
 
 use crate::lists::children;
@@ -19,19 +19,31 @@ pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query))
     for cte in &mut query.ctes {
         each_query(&mut cte.query, change);
     }
-    let Some(write) = &mut query.write else { return };
-    let update = write.on_conflict.as_mut().and_then(|conflict| conflict.update.as_mut());
-    let clauses = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut clause.query);
-    write.returning.iter_mut().chain(update).chain(clauses).for_each(|part| each_query(part, change));
+    query.write.iter_mut().flat_map(clauses_mut).for_each(|part| each_query(part, change));
 }
 
-/// The queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE. Their own relations are rows that are handed in.
+/// [`clauses`], to be changed.
+pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query> {
+    let update = write.on_conflict.iter_mut().filter_map(|conflict| conflict.update.as_deref_mut());
+    let when = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut *clause.query);
+    let check = write.view_check.iter_mut().map(|check| &mut *check.query);
+    write.returning.as_deref_mut().into_iter().chain(update).chain(when).chain(check)
+}
+
+/// The queries that check a write's rows against policies, with their names. Each is a write that never runs, and has one clause.
+pub(crate) fn row_checks(query: &Query) -> impl Iterator<Item = (&str, &Query)> {
+    let checks = query.ctes.iter().filter(|cte| cte.write.is_none() && cte.query.write.is_some());
+    checks.map(|cte| (cte.name.as_str(), &*cte.query))
+}
+
+/// The queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE, WITH CHECK OPTION. Their own relations are rows that are handed in.
 pub(crate) fn clauses(query: &Query) -> impl Iterator<Item = &Query> {
     let write = query.write.iter();
     write.flat_map(|write| {
         let update = write.on_conflict.iter().filter_map(|conflict| conflict.update.as_deref());
         let when = write.merge.iter().flat_map(|merge| &merge.clauses).map(|clause| &*clause.query);
-        write.returning.as_deref().into_iter().chain(update).chain(when)
+        let check = write.view_check.iter().map(|check| &*check.query);
+        write.returning.as_deref().into_iter().chain(update).chain(when).chain(check)
     })
 }
 

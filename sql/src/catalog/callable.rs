@@ -13,6 +13,8 @@ use crate::error::SqlResult;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Callable {
     database: u32,
+    /// The schema of the table, if its expressions call something.
+    schema: String,
     objects: Vec<Object>,
 }
 
@@ -25,7 +27,17 @@ impl Callable {
         if !found.functions.is_empty() {
             texts.for_each(|text| found.text(text));
         }
-        Callable { database, objects: found.ordered }
+        Callable { database, schema: String::new(), objects: found.ordered }
+    }
+
+    /// The same for a table in this schema.
+    pub fn within(self, schema: &str) -> Self {
+        if self.is_empty() { self } else { Callable { schema: schema.to_owned(), ..self } }
+    }
+
+    /// The schema that is searched right after `public`.
+    pub fn schema(&self) -> &str {
+        &self.schema
     }
 
     /// There are none.

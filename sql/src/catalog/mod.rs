@@ -11,6 +11,7 @@
 //! A [`CatalogSnapshot`] never changes; statements are planned against one, and a plan is good as long as its version is the
 //! current one.
 
+pub mod acl;
 pub mod callable;
 pub mod database;
 pub mod descriptor;
@@ -21,6 +22,7 @@ pub mod garbage;
 pub mod learned;
 pub mod lease;
 pub mod object;
+pub mod protection;
 pub mod record;
 pub mod role;
 pub mod sequence;

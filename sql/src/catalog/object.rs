@@ -49,7 +49,7 @@ impl ObjectDescriptor {
     pub fn goes_with(&self, table: u32) -> bool {
         match self.kind {
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
-            ObjectKind::Rule | ObjectKind::Query => self.rule_of == Some(table),
+            ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
             _ => false,
         }
     }
@@ -87,7 +87,7 @@ struct ObjectRecord {
 }
 
 /// Their places are what records have.
-const KINDS: [ObjectKind; 12] = [
+const KINDS: [ObjectKind; 13] = [
     ObjectKind::Schema,
     ObjectKind::View,
     ObjectKind::Type,
@@ -100,6 +100,7 @@ const KINDS: [ObjectKind; 12] = [
     ObjectKind::Extension,
     ObjectKind::Query,
     ObjectKind::Database,
+    ObjectKind::Condition,
 ];
 
 /// A descriptor's bytes.

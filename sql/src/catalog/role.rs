@@ -4,9 +4,9 @@
 //! unique, and somebody can still log in. They are no objects as views are: `pg` makes those of their statements wherever names are looked
 //! up, and a role's would hold its password.
 //!
-//! Privileges are not kept yet.
+//! The record also has memberships and the default settings of sessions. Privileges are kept with their objects ([`super::protection`]).
 
-use std::fmt;
+use std::{fmt, sync::LazyLock};
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,7 +19,73 @@ pub const POSTGRES: &str = "postgres";
 /// Its oid, as in PostgreSQL.
 pub const POSTGRES_OID: u32 = 10;
 /// Oids of users' roles are above.
-const LAST_SYSTEM_OID: u32 = 16_383;
+pub const LAST_SYSTEM_OID: u32 = 16_383;
+/// `pg_database_owner`: its one member is the owner of the session's database.
+pub const DATABASE_OWNER: u32 = 6171;
+/// `pg_read_all_data`.
+pub const READ_ALL_DATA: u32 = 6181;
+/// `pg_write_all_data`.
+pub const WRITE_ALL_DATA: u32 = 6182;
+/// `pg_read_all_stats`, which `pg_monitor` is a member of.
+pub const READ_ALL_STATS: u32 = 3375;
+/// `pg_signal_backend`.
+pub const SIGNAL_BACKEND: u32 = 4200;
+const MONITOR: u32 = 3373;
+const READ_ALL_SETTINGS: u32 = 3374;
+const STAT_SCAN_TABLES: u32 = 3377;
+
+/// The predefined roles (manual, 22.5). The record does not hold them.
+static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
+    let names = [
+        (DATABASE_OWNER, "pg_database_owner"),
+        (READ_ALL_DATA, "pg_read_all_data"),
+        (WRITE_ALL_DATA, "pg_write_all_data"),
+        (MONITOR, "pg_monitor"),
+        (READ_ALL_SETTINGS, "pg_read_all_settings"),
+        (READ_ALL_STATS, "pg_read_all_stats"),
+        (STAT_SCAN_TABLES, "pg_stat_scan_tables"),
+        (4569, "pg_read_server_files"),
+        (4570, "pg_write_server_files"),
+        (4571, "pg_execute_server_program"),
+        (SIGNAL_BACKEND, "pg_signal_backend"),
+        (4544, "pg_checkpoint"),
+    ];
+    names.map(|(oid, name)| Role { oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() })
+});
+
+/// A row of `pg_auth_members`. Memberships have no cycle.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Membership {
+    /// The oid of the role that has the member.
+    #[prost(uint32, tag = "1")]
+    pub role: u32,
+    /// The member's oid.
+    #[prost(uint32, tag = "2")]
+    pub member: u32,
+    /// The grantor's oid.
+    #[prost(uint32, tag = "3")]
+    pub grantor: u32,
+    /// The member may grant the role to others.
+    #[prost(bool, tag = "4")]
+    pub admin: bool,
+}
+
+/// The value that a setting has in new sessions.
+#[derive(Clone, PartialEq, Message)]
+pub struct SettingDefault {
+    /// The oid of the role that logs in; `None`: any role.
+    #[prost(uint32, optional, tag = "1")]
+    pub role: Option<u32>,
+    /// The id of the database; `None`: any database.
+    #[prost(uint32, optional, tag = "2")]
+    pub database: Option<u32>,
+    /// The setting's name, in lower case.
+    #[prost(string, tag = "3")]
+    pub name: String,
+    /// The value.
+    #[prost(string, tag = "4")]
+    pub value: String,
+}
 
 /// A role.
 #[derive(Clone, PartialEq, Message)]
@@ -81,6 +147,10 @@ pub struct Roles {
     pub last_oid: u32,
     /// In the order in which they were made.
     pub all: Vec<Role>,
+    /// In the order in which they were granted.
+    pub memberships: Vec<Membership>,
+    /// ALTER ROLE … SET and ALTER DATABASE … SET.
+    pub defaults: Vec<SettingDefault>,
 }
 
 impl Default for Roles {
@@ -99,7 +169,14 @@ impl Default for Roles {
             verifier: None,
             valid_until_us: None,
         };
-        Roles { version: 0, secret: Bytes::new(), last_oid: LAST_SYSTEM_OID, all: vec![postgres] }
+        Roles {
+            version: 0,
+            secret: Bytes::new(),
+            last_oid: LAST_SYSTEM_OID,
+            all: vec![postgres],
+            memberships: Vec::new(),
+            defaults: Vec::new(),
+        }
     }
 }
 
@@ -112,7 +189,71 @@ impl fmt::Debug for Roles {
 impl Roles {
     /// A role by name.
     pub fn named(&self, name: &str) -> Option<&Role> {
-        self.all.iter().find(|role| role.name == name)
+        self.iter().find(|role| role.name == name)
+    }
+    /// All roles, the predefined roles last.
+    pub fn iter(&self) -> impl Iterator<Item = &Role> {
+        self.all.iter().chain(&*PREDEFINED)
+    }
+    /// A role by oid.
+    pub fn by_oid(&self, oid: u32) -> Option<&Role> {
+        self.iter().find(|role| role.oid == oid)
+    }
+    /// A role's name; the oid of a dropped role.
+    pub fn name_of(&self, oid: u32) -> String {
+        self.by_oid(oid).map_or_else(|| oid.to_string(), |role| role.name.clone())
+    }
+    /// The role has SUPERUSER.
+    pub fn is_superuser(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.superuser)
+    }
+    /// The role has INHERIT.
+    pub fn inherits(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.inherit)
+    }
+    /// The role has CREATEROLE or SUPERUSER.
+    pub fn may_create_roles(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.create_role || role.superuser)
+    }
+    /// The role has CREATEDB or SUPERUSER.
+    pub fn may_create_databases(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.create_db || role.superuser)
+    }
+    /// All memberships, those of `pg_monitor` first.
+    pub fn all_memberships(&self) -> impl Iterator<Item = Membership> {
+        let of_monitor = |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false };
+        [READ_ALL_SETTINGS, READ_ALL_STATS, STAT_SCAN_TABLES]
+            .map(of_monitor)
+            .into_iter()
+            .chain(self.memberships.iter().copied())
+    }
+    /// `member` and its roles at any depth, the nearest first. `inheriting`: a role without INHERIT ends the way.
+    pub fn reached(&self, member: u32, inheriting: bool) -> Vec<u32> {
+        let (mut found, mut at) = (vec![member], 0);
+        while let Some(&member) = found.get(at) {
+            at += 1;
+            for membership in self.all_memberships().filter(|known| known.member == member) {
+                if !found.contains(&membership.role) && (!inheriting || self.inherits(member)) {
+                    found.push(membership.role);
+                }
+            }
+        }
+        found
+    }
+    /// `member` has the admin option on `role`, at any depth.
+    pub fn is_admin(&self, member: u32, role: u32) -> bool {
+        let reached = self.reached(member, false);
+        self.is_superuser(member)
+            || self.memberships.iter().any(|known| known.admin && known.role == role && reached.contains(&known.member))
+    }
+    /// The defaults for a session of a role in a database. The more specific default comes later.
+    pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
+        let applies = |known: &&SettingDefault| {
+            known.role.is_none_or(|of| of == role) && known.database.is_none_or(|of| of == database)
+        };
+        let mut found: Vec<_> = self.defaults.iter().filter(applies).collect();
+        found.sort_by_key(|known| (known.role, known.database));
+        found
     }
     /// Whether clients are asked for passwords: from the first one on that a role has.
     pub fn ask_for_passwords(&self) -> bool {
@@ -137,6 +278,10 @@ struct RolesRecord {
     last_oid: u32,
     #[prost(message, repeated, tag = "4")]
     all: Vec<Role>,
+    #[prost(message, repeated, tag = "5")]
+    memberships: Vec<Membership>,
+    #[prost(message, repeated, tag = "6")]
+    defaults: Vec<SettingDefault>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -147,14 +292,14 @@ impl fmt::Debug for RolesRecord {
 
 /// All roles as bytes.
 pub fn encode(roles: &Roles) -> Bytes {
-    let Roles { version, secret, last_oid, all } = roles.clone();
-    versioned(&RolesRecord { version, secret, last_oid, all })
+    let Roles { version, secret, last_oid, all, memberships, defaults } = roles.clone();
+    versioned(&RolesRecord { version, secret, last_oid, all, memberships, defaults })
 }
 
 /// The reverse; XX001 for bytes that are no roles of this version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
-    let RolesRecord { version, secret, last_oid, all } = record_of(bytes)?;
-    Ok(Roles { version, secret, last_oid, all })
+    let RolesRecord { version, secret, last_oid, all, memberships, defaults } = record_of(bytes)?;
+    Ok(Roles { version, secret, last_oid, all, memberships, defaults })
 }
 
 #[cfg(test)]

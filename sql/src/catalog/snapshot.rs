@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use pg::ObjectKind;
+use pg::{ObjectKind, authority::RoleNames};
 use proto::Timestamp;
 
 use super::{
@@ -14,7 +14,8 @@ use super::{
     descriptor::{IndexDescriptor, PUBLIC_SCHEMA, Table, TableDescriptor},
     foreign_key::{Action, ForeignKeyDescriptor},
     object::Object,
-    role::Roles,
+    protection::{Policy, Protection, ProtectionKey, Protections},
+    role::{POSTGRES_OID, Roles},
     sequence::Sequence,
 };
 use crate::{
@@ -24,36 +25,64 @@ use crate::{
     types::text::MAX_NAME_BYTES,
 };
 
-/// Where a session looks for names without a schema.
+/// The roles that a session acts as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Actor {
+    /// The oid of `current_user`, whose privileges count.
+    pub user: u32,
+    /// The oid of `session_user`.
+    pub session_user: u32,
+    /// The setting `row_security`. When it is off, a policy that would apply is an error.
+    pub row_security: bool,
+}
+
+impl Default for Actor {
+    fn default() -> Self {
+        Actor { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true }
+    }
+}
+
+/// Where a session looks for names without a schema, and as which user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Searched {
     /// The id of the database.
     pub database: u32,
     /// Schemas, in this order.
     pub path: Arc<[String]>,
-    /// The schema of the session's temporary tables, which comes before them; empty where there can be none.
+    /// The schema of the session's temporary tables; empty where there can be none.
     pub temporary: Arc<str>,
+    /// How many schemas of the path come before the temporary schema: 0 unless the path names `pg_temp`.
+    pub temporary_at: usize,
+    /// The user.
+    pub actor: Actor,
 }
 
 impl Default for Searched {
     fn default() -> Self {
-        Searched { database: FIRST, path: Arc::new([PUBLIC_SCHEMA.to_owned()]), temporary: "".into() }
+        Searched {
+            database: FIRST,
+            path: Arc::new([PUBLIC_SCHEMA.to_owned()]),
+            temporary: "".into(),
+            temporary_at: 0,
+            actor: Actor::default(),
+        }
     }
 }
 
 impl Searched {
     /// No schema: every name has to be said in full.
     pub fn nowhere(&self) -> Self {
-        Searched { database: self.database, path: Arc::new([]), temporary: "".into() }
+        Searched { path: Arc::new([]), temporary: "".into(), temporary_at: 0, ..*self }
     }
     /// The schema that a statement means by `pg_temp`, or any other.
     fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
         if schema == "pg_temp" { &self.temporary } else { schema }
     }
-    /// The schemas that are looked through, the temporary one first.
+    /// The schemas that are looked through, with the temporary schema in its place.
     pub fn schemas(&self) -> impl Iterator<Item = &str> {
         let temporary = Some(&*self.temporary).filter(|schema| !schema.is_empty());
-        temporary.into_iter().chain(self.path.iter().map(String::as_str))
+        let (before, behind) = self.path.split_at(self.temporary_at);
+        before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
 }
 
@@ -73,6 +102,8 @@ pub struct CatalogSnapshot {
     sequences: BTreeMap<u32, Sequence>,
     objects: BTreeMap<u32, Object>,
     roles: Arc<Roles>,
+    role_names: RoleNames,
+    protections: Arc<Protections>,
     /// Where names without a schema are looked for, and where temporary tables are.
     searched: Searched,
     /// From then on this gateway knows of every change.
@@ -98,6 +129,8 @@ impl CatalogSnapshot {
             version: self.version,
             private: self.private,
             roles: Arc::clone(&self.roles),
+            role_names: self.role_names.clone(),
+            protections: Arc::clone(&self.protections),
             searched: Searched { database, ..Searched::default() },
             known_from: self.known_from,
             made_by: self.made_by.clone(),
@@ -169,7 +202,7 @@ impl CatalogSnapshot {
     /// Adds or replaces a table.
     pub fn put(&mut self, mut table: Table) {
         self.remove(table.id);
-        let callable = self.callable(table.expressions());
+        let callable = self.callable(table.expressions()).within(&table.schema);
         if callable != table.family.callable {
             Arc::make_mut(&mut table).family.callable = callable;
         }
@@ -182,7 +215,38 @@ impl CatalogSnapshot {
     }
     /// Replaces all roles.
     pub fn set_roles(&mut self, roles: Arc<Roles>) {
+        self.role_names = RoleNames::new(roles.all.iter().map(|role| (role.oid, role.name.as_str())));
         self.roles = roles;
+    }
+    /// The names of the roles, for the crate `pg`.
+    pub fn names_of_roles(&self) -> &RoleNames {
+        &self.role_names
+    }
+    /// The stored protections of all databases.
+    pub fn protections(&self) -> &Protections {
+        &self.protections
+    }
+    /// Adds, replaces or removes a protection.
+    pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {
+        let all = Arc::make_mut(&mut self.protections);
+        match protection {
+            Some(protection) => all.insert(key, protection),
+            None => all.remove(&key),
+        };
+    }
+    /// The policies of the table with this id.
+    pub fn policies_of(&self, table: u32) -> &[Policy] {
+        self.protections
+            .get(&(self.searched.database, pg::oids::oid_of(table)))
+            .map_or(&[], |protection| &protection.policies)
+    }
+    /// The table of an index. Without a schema the index is looked for in the search path.
+    pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
+        let inside = |schema: &str| self.tables().find(|table| table.schema == schema && table.has_index(name));
+        match schema {
+            Some(schema) => inside(self.searched.meant(schema)),
+            None => self.searched.schemas().find_map(inside),
+        }
     }
     /// A sequence by its id.
     pub fn sequence(&self, id: u32) -> Option<&Sequence> {
@@ -243,7 +307,7 @@ impl CatalogSnapshot {
     /// A table with one more expression, which may call what the catalog has.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
-        saying.family.callable = self.callable(table.expressions().chain([expression]));
+        saying.family.callable = self.callable(table.expressions().chain([expression])).within(&table.schema);
         saying
     }
     /// Tables learn that something which expressions call has changed.

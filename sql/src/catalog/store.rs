@@ -13,6 +13,7 @@
 //!   table 10 table locks   table id u32              → who locks it             see `crate::table_locks`
 //!   table 11 objects       object id u32             → descriptor (object.rs)   views, types, functions …
 //!   table 12 roles         0                         → all of them (role.rs)
+//!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
@@ -29,7 +30,9 @@ use proto::{
 };
 
 use super::{
-    CatalogSnapshot, Object, Roles, Sequence, Table, database, garbage, learned, object, record, role,
+    CatalogSnapshot, Object, Roles, Sequence, Table, database, garbage, learned, object,
+    protection::{Protection, ProtectionChange, ProtectionKey},
+    record, role,
     sequence::{Block, Value},
 };
 use crate::{
@@ -47,6 +50,7 @@ const SEQUENCE_VALUES: u32 = 6;
 pub(super) const DROPPED_INDEXES: u32 = 7;
 const OBJECTS: u32 = 11;
 const ROLES: u32 = 12;
+const PROTECTIONS: u32 = 13;
 
 const CATALOG_VERSION: u32 = 0;
 const NEXT_ID: u32 = 1;
@@ -156,6 +160,13 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     if let Some(roles) = txn.get(&id_key(ROLES, ALL_ROLES)).await? {
         catalog.set_roles(Arc::new(role::decode(&roles)?));
     }
+    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, PROTECTIONS, 0), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            let ids = u64::from_be_bytes(*key.last_chunk().ok_or_else(|| corrupt("the key of a protection"))?);
+            catalog.put_protection(((ids >> 32) as u32, ids as u32), Some(Arc::new(record::record_of(&value)?)));
+        }
+    }
     if catalog.has_several() {
         for database in catalog.databases() {
             learned::learn(database.id, catalog.of_database(database.id).objects());
@@ -200,6 +211,8 @@ pub struct Changes {
     pub dropped_objects: Vec<u32>,
     /// All roles, when one of them has changed.
     pub roles: Option<Arc<Roles>>,
+    /// Changed protections.
+    pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// Value ids nobody goes on with.
     pub ended_values: Vec<u32>,
     /// Schemas and names that tables had before they were renamed.
@@ -238,6 +251,7 @@ impl Changes {
             && self.put_objects.is_empty()
             && self.dropped_objects.is_empty()
             && self.roles.is_none()
+            && self.protections.is_empty()
     }
 }
 
@@ -286,6 +300,7 @@ pub async fn write(txn: &Txn, owner: u64, base: u64, changes: &Changes) -> SqlRe
     write_sequences(txn, changes).await?;
     write_objects(txn, changes).await?;
     write_roles(txn, changes).await?;
+    write_protections(txn, changes).await?;
     garbage::put(txn, owner, changes)?;
     Ok(version)
 }
@@ -331,6 +346,27 @@ async fn write_roles(txn: &Txn, changes: &Changes) -> SqlResult<()> {
         return Err(SqlError::serialization("Another session changed roles at the same time."));
     }
     Ok(txn.put(id_key(ROLES, ALL_ROLES), role::encode(roles))?)
+}
+
+/// 40001 when another transaction has changed one of the records: a concurrent GRANT must not undo a REVOKE.
+async fn write_protections(txn: &Txn, changes: &Changes) -> SqlResult<()> {
+    let key = |(database, oid): &ProtectionKey| {
+        Bytes::from([&id_key(PROTECTIONS, *database)[..], &oid.to_be_bytes()].concat())
+    };
+    let stored = locked(txn, changes.protections.keys().map(key).collect()).await?;
+    for ((place, change), stored) in changes.protections.iter().zip(stored) {
+        let stored: Option<Protection> = stored.map(|bytes| record::record_of(&bytes)).transpose()?;
+        if stored.as_ref() != change.before.as_deref() {
+            return Err(SqlError::serialization(
+                "Another session changed the privileges of the object at the same time.",
+            ));
+        }
+        match &change.after {
+            Some(protection) => txn.put(key(place), record::versioned(&**protection))?,
+            None => txn.delete(key(place))?,
+        }
+    }
+    Ok(())
 }
 
 /// Locks keys, in this order, and reads what is newest there.

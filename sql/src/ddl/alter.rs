@@ -10,8 +10,8 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::sql::sqlparser::ast::{
-    AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, DropBehavior, Expr, GeneratedAs, Ident, ObjectName,
-    RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
+    self, AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, DropBehavior, Expr, GeneratedAs, Ident,
+    ObjectName, RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
 };
 
 use pg::ObjectKind;
@@ -21,14 +21,16 @@ use super::{
     check::{self, Check, columns_of},
     column::{self, Definition, Draws},
     constraint::{self, Alone, Dropping},
-    create_table, default, foreign_key, index, object, primary_key,
+    create_table, default, foreign_key, index, object, owner, primary_key,
     rewrite::{Rewrite, Source, rewrite},
-    validate,
+    role, validate,
 };
 use crate::{
+    access::Securable,
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Identity, Object, SequenceDescriptor, Table, TableDescriptor,
         descriptor::{MAX_COLUMNS, PRIMARY_INDEX},
+        protection::Protection,
         store,
     },
     codec::table::alone,
@@ -120,7 +122,6 @@ impl Altering<'_> {
             AlterTableOperation::SetOptionsParens { options } => {
                 options.iter().try_for_each(create_table::check_option)?
             }
-            // The owner of a table, who everybody is, and superusers are not held to policies.
             AlterTableOperation::EnableRowLevelSecurity | AlterTableOperation::DisableRowLevelSecurity => {
                 let row_security = matches!(operation, AlterTableOperation::EnableRowLevelSecurity);
                 let version = table.version + 1;
@@ -129,10 +130,11 @@ impl Altering<'_> {
             AlterTableOperation::DisableTrigger { name } | AlterTableOperation::EnableTrigger { name } => {
                 switch_triggers(pending, table, (name, operation))?;
             }
-            // All tables are logged, one user owns all, and there is no logical replication.
-            AlterTableOperation::OwnerTo { .. }
-            | AlterTableOperation::SetLogged
-            | AlterTableOperation::ReplicaIdentity { .. } => {}
+            AlterTableOperation::ForceRowLevelSecurity => force_row_security(pending, table, true),
+            AlterTableOperation::NoForceRowLevelSecurity => force_row_security(pending, table, false),
+            AlterTableOperation::OwnerTo { new_owner } => change_owner(pending, table, new_owner)?,
+            // All tables are logged, and there is no logical replication.
+            AlterTableOperation::SetLogged | AlterTableOperation::ReplicaIdentity { .. } => {}
             other => return Err(unsupported(other)),
         }
         Ok(Vec::new())
@@ -727,6 +729,21 @@ pub fn rename_index(pending: &mut Pending, name: &ObjectName, to: &ObjectName) -
     }
     pending.put(Arc::new(new));
     Ok(())
+}
+
+fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {
+    let object = Securable::table(table);
+    pending.protect(&object, Protection { binds_owner, ..Protection::clone(&pending.catalog.protection(&object)) });
+}
+
+/// OWNER TO beside other changes of a table.
+fn change_owner(pending: &mut Pending, table: &Table, to: &ast::Owner) -> SqlResult<()> {
+    let to = match to {
+        ast::Owner::Ident(name) => pg::RoleName::Named(folded(name)),
+        ast::Owner::SessionUser => pg::RoleName::Session,
+        ast::Owner::CurrentRole | ast::Owner::CurrentUser => pg::RoleName::Current,
+    };
+    owner::alter(pending, &Securable::table(table), role::resolve(&pending.catalog, &to)?).map(drop)
 }
 
 /// 0A000 that names the change.

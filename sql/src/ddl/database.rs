@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
-use pg::{DatabaseStatement, ObjectKind};
+use pg::{DatabaseStatement, ObjectKind, RoleName};
 
-use super::Pending;
+use super::{Pending, role};
 use crate::{
-    catalog::{CatalogSnapshot, Database, ObjectDescriptor, store},
+    access::Securable,
+    catalog::{CatalogSnapshot, Database, ObjectDescriptor, Roles, protection::Protection, store},
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
 };
@@ -40,7 +41,9 @@ pub async fn run(
     all: &CatalogSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
-        DatabaseStatement::Create { name, template, encoding, collation, is_template } => {
+        DatabaseStatement::Create { name, owner, template, encoding, collation, is_template } => {
+            let owner = role::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
+            pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
             check_template(all, template.as_deref().unwrap_or("template1"))?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
@@ -62,6 +65,10 @@ pub async fn run(
                 rule_of: None,
                 extension: None,
             }));
+            pending.protect(
+                &Securable::database(&resolve(&pending.catalog, name)?),
+                Protection { owner, ..Protection::default() },
+            );
             let other = collation.as_ref().filter(|name| !BYTEWISE.contains(&name.to_lowercase().as_str()));
             Ok(other.map(ordered_by_bytes).into_iter().collect())
         }
@@ -139,4 +146,8 @@ fn drop(pending: &mut Pending, all: &CatalogSnapshot, database: u32) {
     let objects = own.objects().filter(|object| object.kind != ObjectKind::Database);
     changes.dropped_objects.extend(objects.map(|object| object.id));
     pending.drop_object(database);
+    let mut roles = Roles::clone(pending.catalog.roles());
+    if roles.defaults.extract_if(.., |default| default.database == Some(database)).count() > 0 {
+        pending.put_roles(roles);
+    }
 }

@@ -12,7 +12,13 @@ use pg::{
 
 use super::{Pending, constraint, foreign_key, object};
 use crate::{
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, descriptor::SpecialIndex, store},
+    access::Securable,
+    catalog::{
+        CatalogSnapshot, Object, ObjectDescriptor, Table, acl,
+        descriptor::{PUBLIC_SCHEMA, SpecialIndex},
+        protection::Protection,
+        store,
+    },
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::quoted,
@@ -55,7 +61,7 @@ fn notice(state: SqlState, message: String) -> SqlError {
     SqlError::notice(Severity::Notice, state, message)
 }
 
-/// An installed extension; 42704 when there is none of that name.
+/// An installed extension; 42704 when there is none of that name, 42501 unless the user owns it.
 fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
@@ -63,7 +69,9 @@ fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static
     let found = installed(catalog).find(|known| known.name == name).cloned();
     let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
-    found.ok_or_else(missing)
+    let (object, known) = found.ok_or_else(missing)?;
+    Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
+    Ok((object, known))
 }
 
 /// The installed extensions, PL/pgSQL aside.
@@ -115,6 +123,10 @@ async fn create(
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
+    // The members belong to `postgres`, and no other check sees their schema.
+    if schema != PUBLIC_SCHEMA {
+        pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
+    }
     let statements = extension.statements()?;
     let id = store::allocate_ids(gateway.client(), 1 + statements.len() as u32).await?;
     let mut names = names::all("", &pending.catalog)?;
@@ -174,6 +186,9 @@ async fn drop(
             pending.catalog.objects().filter(|known| known.extension == Some(extension.id)).cloned().collect();
         for member in &members {
             pending.put_object(Arc::new(ObjectDescriptor { extension: None, ..(**member).clone() }));
+            // The extension's owner drops the members.
+            let own = Protection { owner: pending.catalog.user(), ..Protection::default() };
+            Securable::object(member).iter().for_each(|member| pending.protect(member, own.clone()));
         }
         for member in members.iter().rev() {
             notices.extend(drop_indexes(pending, member, (name, cascade))?);

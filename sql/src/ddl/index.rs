@@ -446,10 +446,7 @@ pub fn not_created(error: SqlError) -> SqlError {
 
 /// The table and place of an index; `None` when there is none of that name.
 pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Option<u32>)> {
-    let here = |table: &&Table| {
-        name.schema.as_ref().is_none_or(|schema| *schema == table.schema) && table.has_index(&name.name)
-    };
-    let table = catalog.tables().find(here)?;
+    let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
     let index = table.indexes.iter().find(|index| index.name == name.name);
     Some((Arc::clone(table), index.map(|index| index.id)))
 }

@@ -143,10 +143,7 @@ impl<'a> Locks<'a> {
 
     fn index(&mut self, name: &ObjectName) {
         let Ok(name) = RelationName::new(name) else { return };
-        let here = |table: &&Table| {
-            name.schema.as_ref().is_none_or(|schema| *schema == table.schema) && table.has_index(&name.name)
-        };
-        if let Some(table) = self.catalog.tables().find(here) {
+        if let Some(table) = self.catalog.table_of_index(name.schema.as_deref(), &name.name) {
             self.add(table.id, Mode::AccessExclusive);
         }
     }

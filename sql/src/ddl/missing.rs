@@ -62,9 +62,6 @@ fn objects(catalog: &CatalogSnapshot, statement: &Statement) -> SqlResult<Option
             let Some(table) = &trigger.table_name else { return Ok(None) };
             ("DROP TRIGGER", trigger.if_exists, vec![on_table("trigger", last(&trigger.trigger_name), table)?])
         }
-        Statement::DropPolicy(policy) => {
-            ("DROP POLICY", policy.if_exists, vec![on_table("policy", folded(&policy.name), &policy.table_name)?])
-        }
         Statement::DropDomain(domain) => ("DROP DOMAIN", domain.if_exists, vec![undefined("type", last(&domain.name))]),
         _ => return Ok(None),
     }))
@@ -126,10 +123,6 @@ pub fn altered(
     if pg::relations::all().iter().any(|known| known.oid == relation) {
         let message = format!("permission denied: \"{}\" is a system catalog", name.name);
         return Some(Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)));
-    }
-    // One user owns all.
-    if changes.iter().all(|change| matches!(change, AlterTableOperation::OwnerTo { .. })) {
-        return Some(Ok(()));
     }
     let is_view = pg::oids::object_of(relation).is_some();
     let (kind, kinds) = match (is_view, catalog.resolve_sequence(name.schema.as_deref(), &name.name).is_ok()) {

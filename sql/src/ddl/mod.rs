@@ -16,6 +16,7 @@
 //! ROLLBACK TO takes up what had been changed at the savepoint, and gives up the table locks since (`restore`).
 
 pub mod alter;
+pub mod authorize;
 pub mod borders;
 pub mod check;
 pub mod column;
@@ -29,12 +30,16 @@ pub mod extension;
 pub mod family;
 pub mod fill;
 pub mod foreign_key;
+pub mod grant;
 pub mod heirs;
 pub mod index;
 pub mod locks;
 pub mod materialized;
+pub mod membership;
 pub mod missing;
 pub mod object;
+pub mod owner;
+pub mod policy;
 pub mod primary_key;
 pub mod restore;
 pub mod rewrite;
@@ -48,7 +53,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use proto::Timestamp;
 
-use crate::catalog::{CatalogSnapshot, Object, Roles, Sequence, Table, learned, store::Changes};
+use crate::{
+    access::Securable,
+    catalog::{
+        CatalogSnapshot, Object, Roles, Sequence, Table, learned,
+        protection::{Protection, ProtectionChange, ProtectionKey},
+        store::Changes,
+    },
+};
 
 /// What a transaction has changed of the schema.
 #[derive(Clone, Debug)]
@@ -111,6 +123,7 @@ impl Pending {
         self.changes.dropped_objects.iter().for_each(|object| drop(catalog.remove_object(*object)));
         self.changes.put_objects.iter().for_each(|object| catalog.put_object(Arc::clone(object)));
         self.changes.roles.iter().for_each(|roles| catalog.set_roles(Arc::clone(roles)));
+        self.changes.protections.iter().for_each(|(key, change)| catalog.put_protection(*key, change.after.clone()));
         self.indexed.iter().for_each(|(table, at)| catalog.use_from(*table, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
@@ -222,6 +235,19 @@ impl Pending {
         let roles = Arc::new(roles);
         Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
         self.changes.roles = Some(roles);
+    }
+    /// An object's new protection. The initial protection needs no record.
+    pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
+        protection.columns.retain(|_, acl| !acl.items.is_empty());
+        let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
+        self.put_protection(self.catalog.protection_key(object), record);
+    }
+    fn put_protection(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
+        let before = self.catalog.protections().get(&key).cloned();
+        if before != after {
+            Arc::make_mut(&mut self.catalog).put_protection(key, after.clone());
+            self.changes.protections.entry(key).or_insert(ProtectionChange { before, after: None }).after = after;
+        }
     }
     /// The sequences that columns of a table own.
     pub fn owned_sequences(&self, table: u32) -> Vec<Sequence> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{Defined, ObjectKind, oids::object_of};
 
-use super::{Pending, constraint, extension, family, foreign_key, materialized};
+use super::{Pending, authorize, constraint, extension, family, foreign_key, materialized, policy};
 use crate::{
     catalog::{
         CatalogSnapshot, Object, ObjectDescriptor, Table,
@@ -52,8 +52,10 @@ pub async fn define(
     let id = store::allocate_ids(gateway.client(), 1).await?;
     let mut names = names_for(sql, facts, &pending.catalog)?;
     let before = names.clone();
-    let defined = names.define(&parsed, id, facts).map_err(|error| SqlError::located(error, sql))?;
-    let said = defined.notices.iter().cloned().map(notice);
+    let reworded = |report| policy::reworded(&pending.catalog, report);
+    let defined = names.define(&parsed, id, facts).map_err(|error| reworded(SqlError::located(error, sql)))?;
+    authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    let said = defined.notices.iter().cloned().map(notice).map(reworded);
     let mut notices: Vec<SqlError> = said.map(|notice| without_queries(notice, &pending.catalog)).collect();
     let (made, text) = (defined.made.clone(), parsed.text().to_owned());
     check_members(&pending.catalog, &defined.dropped)?;
@@ -98,13 +100,7 @@ pub async fn define(
     } else if let Some(object) = made {
         pending.put_object(new(object.kind, object.schema, object.name, (object.tables, object.objects)));
     } else if let [table] = defined.noted_tables.as_slice() {
-        // What is said of a table: the last word about the same thing counts.
-        let about = about(&text);
-        let before = pending.catalog.objects().find(|known| known.kind == ObjectKind::Note && known.name == about);
-        if let Some(id) = before.map(|known| known.id) {
-            pending.drop_object(id);
-        }
-        pending.put_object(new(ObjectKind::Note, String::new(), about.to_owned(), (vec![*table], Vec::new())));
+        put_note(pending, new(ObjectKind::Note, String::new(), about(&text).to_owned(), (vec![*table], Vec::new())));
     }
     notices.retain(|notice| !notice.message.is_empty());
     // One that could not be made again would be in the way of every such statement from now on.
@@ -112,6 +108,15 @@ pub async fn define(
         names::about(known.id, &pending.catalog)?;
     }
     Ok(notices)
+}
+
+/// Keeps a comment on a table or on its part, in the place of the comment before.
+fn put_note(pending: &mut Pending, note: Object) {
+    let is_older =
+        |known: &&Object| known.kind == ObjectKind::Note && (&known.name, &known.tables) == (&note.name, &note.tables);
+    let older = pending.catalog.objects().find(is_older).map(|known| known.id);
+    older.into_iter().for_each(|id| pending.drop_object(id));
+    pending.put_object(note);
 }
 
 /// `public` is a schema that every database has, once more.
@@ -349,7 +354,10 @@ pub struct Users(Vec<(Object, constraint::Dependent)>);
 impl Users {
     /// As messages name them.
     pub fn lines(&self) -> impl Iterator<Item = constraint::Dependent> {
-        self.0.iter().map(|(_, line)| line.clone())
+        // The two conditions of a policy are one line.
+        let mut lines: Vec<_> = self.0.iter().map(|(_, line)| line.clone()).collect();
+        lines.dedup();
+        lines.into_iter()
     }
     /// Drops them.
     pub fn drop(&self, pending: &mut Pending) {
@@ -403,6 +411,7 @@ pub fn described(object: &ObjectDescriptor, catalog: &CatalogSnapshot) -> SqlRes
             let view = views.filter(|of| of.kind == ObjectKind::View).map(|view| format!("view {}", view.name)).next();
             return Ok(format!("rule {} on {}", object.name, table.or(view).unwrap_or_default()));
         }
+        ObjectKind::Condition => return Ok(policy::described(catalog, object)),
         ObjectKind::Note => "comment",
         ObjectKind::Query => {
             let table = object.rule_of.and_then(|id| catalog.by_id(id));
@@ -451,7 +460,8 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let mut known = named(&now);
     known.2.truncate(altered.columns.len());
     let adds = known == named(before);
-    let made = made.into_iter().filter(|object| !adds || object.kind == ObjectKind::View);
+    let made =
+        made.into_iter().filter(|object| !adds || matches!(object.kind, ObjectKind::View | ObjectKind::Condition));
     let (notes, others): (Vec<Object>, Vec<Object>) = made.partition(|object| object.kind == ObjectKind::Note);
     restate(pending, &others.iter().map(|object| object.id).collect::<Vec<_>>(), (&was, &is))?;
     for note in notes {

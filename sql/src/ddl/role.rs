@@ -1,17 +1,20 @@
-//! CREATE, ALTER and DROP ROLE.
-//!
-//! Privileges are not kept yet: whoever has a session may do everything. So a role that may log in has to be a superuser, and says so.
+//! CREATE, ALTER and DROP ROLE, and the default settings of sessions (manual, 22).
+
+use std::sync::Arc;
 
 use bytes::Bytes;
-use pg::{Password, RoleName, RoleOptions, RoleStatement};
+use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
-use super::Pending;
+use super::{Pending, database, membership, owner};
 use crate::{
+    access::{Securable, denied},
     catalog::{
-        Role, Roles,
-        role::{POSTGRES, POSTGRES_OID},
+        CatalogSnapshot, Role, Roles,
+        acl::PUBLIC,
+        role::{LAST_SYSTEM_OID, POSTGRES_OID, SettingDefault},
+        snapshot::Actor,
     },
     error::{Severity, SqlError, SqlResult, SqlState},
     login::Verifier,
@@ -21,34 +24,73 @@ use crate::{
 /// Names that begin so are PostgreSQL's own.
 const RESERVED: &str = "pg_";
 
-/// Runs one that `user` says; its tag and notices. Errors are PostgreSQL's.
+/// The oid of a role that `actor` names. 42704.
+pub fn oid_of(roles: &Roles, actor: Actor, name: &RoleName) -> SqlResult<u32> {
+    match name {
+        RoleName::Named(name) => roles.named(name).map(|role| role.oid).ok_or_else(|| missing(name)),
+        RoleName::Current => Ok(actor.user),
+        RoleName::Session => Ok(actor.session_user),
+    }
+}
+
+/// The same for the user of a catalog.
+pub fn resolve(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
+    oid_of(catalog.roles(), catalog.searched().actor, name)
+}
+
+/// The same where PUBLIC may stand.
+pub fn resolve_grantee(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
+    if matches!(name, RoleName::Named(name) if name == "public") { Ok(PUBLIC) } else { resolve(catalog, name) }
+}
+
+/// Runs a statement; its tag and notices. Errors are PostgreSQL's.
 pub fn run(
     pending: &mut Pending,
     statement: &RoleStatement,
-    (user, format): (&str, &FormatSettings),
+    format: &FormatSettings,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
-    let before = pending.catalog.roles().clone();
+    let catalog = Arc::clone(&pending.catalog);
+    let before = catalog.roles().clone();
     let (mut roles, mut notices) = ((*before).clone(), Vec::new());
     let tag = match statement {
         RoleStatement::Create { name, options } => {
+            check_create(&catalog, options)?;
             create(&mut roles, name, (options, format), &mut notices)?;
+            let own = vec![RoleName::Named(name.clone())];
+            for (granted, members, admin) in
+                [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)]
+            {
+                let change = MembershipChange {
+                    grants: true,
+                    roles: granted.clone(),
+                    members: members.clone(),
+                    admin,
+                    grantor: None,
+                };
+                notices.extend(membership::change(&catalog, &mut roles, &change)?);
+            }
             "CREATE ROLE"
         }
         RoleStatement::Alter { role, options } => {
-            let name = if let RoleName::Named(name) = role { name } else { user };
-            check_reserved(name, "Cannot alter reserved roles.")?;
-            let role = existing(&mut roles, name)?;
+            let role = altered(&catalog, &mut roles, role)?;
+            check_alter(&catalog, role, options)?;
             set(role, (options, format), &mut notices)?;
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
-            rename(&mut roles, (role, to), user)?;
+            rename(&catalog, &mut roles, (role, to))?;
             "ALTER ROLE"
         }
+        RoleStatement::Membership(change, tag) => {
+            notices = membership::change(&catalog, &mut roles, change)?;
+            tag
+        }
+        RoleStatement::Set { role, database, assignment, tag } => {
+            set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment)?;
+            tag
+        }
         RoleStatement::Drop { roles: names, if_exists } => {
-            for name in names {
-                drop_role(&mut roles, name, (user, *if_exists), &mut notices)?;
-            }
+            names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
             "DROP ROLE"
         }
     };
@@ -70,6 +112,88 @@ pub fn run(
     }
     pending.put_roles(roles);
     Ok((tag, notices))
+}
+
+/// 42501 for the first of these messages whose condition holds, unless the user is a superuser.
+fn refuse(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
+    let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
+    first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
+}
+
+fn lacks_create_role(catalog: &CatalogSnapshot) -> bool {
+    !catalog.roles().may_create_roles(catalog.user())
+}
+
+fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<()> {
+    refuse(
+        catalog,
+        &[
+            (options.superuser == Some(true), "must be superuser to create superusers"),
+            (options.replication == Some(true), "must be superuser to create replication users"),
+            (options.bypass_rls == Some(true), "must be superuser to create bypassrls users"),
+            (lacks_create_role(catalog), "permission denied to create role"),
+        ],
+    )
+}
+
+/// Without CREATEROLE a role may change its own password and nothing else.
+fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) -> SqlResult<()> {
+    let own_password =
+        role.oid == catalog.user() && RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
+    refuse(
+        catalog,
+        &[
+            (
+                role.superuser || options.superuser.is_some(),
+                "must be superuser to alter superuser roles or change superuser attribute",
+            ),
+            (
+                role.replication || options.replication.is_some(),
+                "must be superuser to alter replication roles or change replication attribute",
+            ),
+            (options.bypass_rls.is_some(), "must be superuser to change bypassrls attribute"),
+            (lacks_create_role(catalog) && !own_password, "permission denied"),
+        ],
+    )
+}
+
+/// The role of ALTER ROLE. 42939 for a predefined role, 42704.
+fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
+    let name = if let RoleName::Named(name) = name { name.clone() } else { roles.name_of(resolve(catalog, name)?) };
+    check_reserved(&name, "Cannot alter reserved roles.")?;
+    existing(roles, &name)
+}
+
+/// ALTER ROLE … SET and ALTER DATABASE … SET.
+fn set_default(
+    catalog: &CatalogSnapshot,
+    roles: &mut Roles,
+    (role, database): (Option<&RoleName>, Option<&str>),
+    Assignment { name, value }: &Assignment,
+) -> SqlResult<()> {
+    let role = role.map(|role| altered(catalog, roles, role)).transpose()?.map(|role| role.oid);
+    let database = database.map(|name| database::resolve(catalog, name)).transpose()?;
+    match (role, &database) {
+        (Some(role), _) => refuse(
+            catalog,
+            &[
+                (roles.is_superuser(role), "must be superuser to alter superusers"),
+                (lacks_create_role(catalog) && role != catalog.user(), "permission denied"),
+            ],
+        )?,
+        (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
+        (None, None) => refuse(catalog, &[(true, "must be superuser to alter settings globally")])?,
+    }
+    let database = database.map(|database| database.id);
+    let is_meant = |known: &SettingDefault| {
+        (known.role, known.database) == (role, database) && name.as_ref().is_none_or(|name| *name == known.name)
+    };
+    match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {
+        (Some((_, value)), Some(at)) => roles.defaults[at].value = value,
+        (Some((name, value)), None) => roles.defaults.push(SettingDefault { role, database, name, value }),
+        (None, _) => roles.defaults.retain(|known| !is_meant(known)),
+    }
+    Ok(())
 }
 
 /// Whether clients are asked for passwords has changed.
@@ -149,11 +273,6 @@ fn set(
     if role.oid == POSTGRES_OID && !role.superuser {
         return Err(SqlError::unsupported("the role postgres without SUPERUSER"));
     }
-    if role.can_login && !role.superuser {
-        return Err(SqlError::unsupported("a role that may log in and is no superuser")
-            .with_detail("Privileges are not kept yet: whoever is logged in may do everything.")
-            .with_hint("Say SUPERUSER if the role may do that, or NOLOGIN."));
-    }
     Ok(())
 }
 
@@ -170,11 +289,28 @@ fn verifier(password: &str) -> SqlResult<String> {
     }
 }
 
-fn rename(roles: &mut Roles, (name, to): (&str, &str), user: &str) -> SqlResult<()> {
+/// The session acts as the role: the word for that in messages.
+fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
+    let actor = catalog.searched().actor;
+    [(actor.user, "current user"), (actor.session_user, "session user")]
+        .into_iter()
+        .find(|(oid, _)| *oid == role)
+        .map(|(_, word)| word)
+}
+
+fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)) -> SqlResult<()> {
     let role = existing(roles, name)?.clone();
-    if name == user {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "session user cannot be renamed"));
+    if let Some(user) = in_use(catalog, role.oid) {
+        let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
     }
+    refuse(
+        catalog,
+        &[
+            (role.superuser, "must be superuser to rename superusers"),
+            (lacks_create_role(catalog), "permission denied to rename role"),
+        ],
+    )?;
     if role.oid == POSTGRES_OID {
         return Err(SqlError::unsupported("another name for the role postgres"));
     }
@@ -184,27 +320,36 @@ fn rename(roles: &mut Roles, (name, to): (&str, &str), user: &str) -> SqlResult<
 }
 
 fn drop_role(
+    catalog: &CatalogSnapshot,
     roles: &mut Roles,
-    name: &str,
-    (user, if_exists): (&str, bool),
+    (name, if_exists): (&str, bool),
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
-    if roles.named(name).is_none() {
+    refuse(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
+    let Some(oid) = roles.named(name).map(|role| role.oid) else {
         if !if_exists {
             return Err(missing(name));
         }
         let message = format!("role \"{name}\" does not exist, skipping");
         notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
         return Ok(());
+    };
+    if let Some(user) = in_use(catalog, oid) {
+        return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
     }
-    if name == user {
-        return Err(SqlError::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
-    }
-    if name == POSTGRES {
-        let message = "cannot drop role postgres because it is required by the database system";
+    refuse(catalog, &[(roles.is_superuser(oid), "must be superuser to drop superusers")])?;
+    if oid <= LAST_SYSTEM_OID {
+        let message = format!("cannot drop role {name} because it is required by the database system");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
-    roles.all.retain(|role| role.name != name);
+    let dependents = owner::dependents(catalog, oid);
+    if !dependents.is_empty() {
+        let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
+        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(dependents.join("\n")));
+    }
+    roles.all.retain(|role| role.oid != oid);
+    roles.memberships.retain(|known| known.role != oid && known.member != oid);
+    roles.defaults.retain(|known| known.role != Some(oid));
     Ok(())
 }
 

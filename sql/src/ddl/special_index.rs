@@ -156,14 +156,9 @@ pub async fn create(
 
 /// Takes one away; `false` when there is none of that name.
 pub fn drop(pending: &mut Pending, name: &RelationName) -> bool {
-    let schemas: Vec<String> = match &name.schema {
-        Some(schema) => vec![schema.clone()],
-        None => pending.catalog.searched().schemas().map(str::to_owned).collect(),
-    };
-    let here = |table: &&Table| {
-        schemas.contains(&table.schema) && table.special_indexes.iter().any(|index| index.name == name.name)
-    };
-    let Some(table) = pending.catalog.tables().find(here).cloned() else { return false };
+    let is_special = |table: &&Table| table.special_indexes.iter().any(|index| index.name == name.name);
+    let table = pending.catalog.table_of_index(name.schema.as_deref(), &name.name).filter(is_special);
+    let Some(table) = table.cloned() else { return false };
     let mut new = super::foreign_key::next(&table);
     new.special_indexes.retain(|index| {
         let gone = index.name == name.name;

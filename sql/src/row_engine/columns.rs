@@ -137,7 +137,11 @@ async fn stream(
     if change.kind == WriteKind::Merge {
         return Err(refused());
     }
-    if change.returns || change.conflict.is_some() || (!inserts && work.links.is_some()) {
+    if change.returns
+        || context.statement.checks_rows()
+        || change.conflict.is_some()
+        || (!inserts && work.links.is_some())
+    {
         return Ok(None);
     }
     match (&change.members[..], inserts) {

@@ -36,11 +36,13 @@ impl fmt::Debug for Expression {
     }
 }
 
-fn analysed(sql: &str, names: Names) -> SqlResult<Statement> {
+fn analysed(sql: &str, names: Names, callable: &Callable) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-    // A type is found in whatever schema it is.
-    let facts = pg::Facts { schemas: names.schemas(), ..pg::Facts::default() };
-    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &facts)?)
+    let names = Arc::new(names);
+    let analyse = |schemas| {
+        Statement::new(&parsed, Arc::clone(&names), &[], false, &pg::Facts { schemas, ..pg::Facts::default() })
+    };
+    Ok(Names::searching(names.schemas(), callable.schema(), analyse)?)
 }
 
 impl Expression {
@@ -49,7 +51,7 @@ impl Expression {
         let mut names = callable.names()?;
         names.add_table(0, ("public", ONE_COLUMN), &[new_column(column)], &[])?;
         let sql = format!("INSERT INTO {ONE_COLUMN} ({}) VALUES ({text})", quoted(&column.name));
-        let statement = analysed(&sql, names).map_err(|error| match error.sqlstate {
+        let statement = analysed(&sql, names, callable).map_err(|error| match error.sqlstate {
             SqlState::DATATYPE_MISMATCH => {
                 let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
                 SqlError::new(error.sqlstate, message).with_hint("You will need to rewrite or cast the expression.")
@@ -65,7 +67,7 @@ impl Expression {
         let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
         names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
         let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-        let statement = analysed(&sql, names)?;
+        let statement = analysed(&sql, names, &table.family.callable)?;
         let gives = statement.columns().first().map_or(0, |column| column.oid);
         if gives != pg::oid::BOOL {
             let message = format!("argument of CHECK must be type boolean, not type {}", pg::types::shown(gives));
@@ -82,7 +84,7 @@ impl Expression {
         let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
         names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
         let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-        let statement = analysed(&sql, names)?;
+        let statement = analysed(&sql, names, &table.family.callable)?;
         let gives = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
         let pg_type = PgType::from_oid(gives.0).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
         let oid = statement.relations().into_iter().next();
@@ -114,7 +116,7 @@ impl Expression {
         names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
         let (schema, name) = (quoted(&table.schema), quoted(&table.name));
         let sql = format!("INSERT INTO public.{} SELECT ({text}) FROM {schema}.{name}", quoted(ASSIGNED));
-        let statement = analysed(&sql, names)?;
+        let statement = analysed(&sql, names, &table.family.callable)?;
         let written = statement.write().map(|write| write.table);
         let oid = statement.relations().into_iter().find(|oid| Some(*oid) != written);
         let columns = table.visible().map(|(at, column)| (at, column.column_type)).collect();

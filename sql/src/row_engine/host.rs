@@ -7,9 +7,11 @@ use std::sync::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use pg::authority::Authority;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
+    access::SequenceUse,
     catalog::{CatalogSnapshot, Sequence},
     error::{Severity, SqlError, SqlResult},
     query::catalog::{functions, table::SystemTable},
@@ -20,7 +22,9 @@ use crate::{
 
 /// The session, for one run.
 pub struct SessionHost {
-    /// What sequences there are.
+    /// The ids of the tables that the statement writes.
+    pub written: Vec<u32>,
+    /// The catalog as of the session's last answer.
     pub catalog: Mutex<Arc<CatalogSnapshot>>,
     /// What it draws from.
     pub sequences: Arc<Sequences>,
@@ -45,11 +49,8 @@ pub struct Within {
     pub depth: usize,
 }
 
-/// What a statement of a function has done, and the catalog when that has changed.
-pub type Answer = (pg::Done, Option<Arc<CatalogSnapshot>>);
-
-/// For an answer.
-pub type Reply<T> = oneshot::Sender<pg::Result<T>>;
+/// For an answer. The catalog comes with it as the session sees it now: the request may have changed the schema or the user.
+pub type Reply<T> = oneshot::Sender<(pg::Result<T>, Arc<CatalogSnapshot>)>;
 
 /// What a function wants of its session.
 pub enum Ask {
@@ -62,7 +63,7 @@ pub enum Ask {
         /// Around it.
         within: Within,
         /// What it has done.
-        reply: Reply<Answer>,
+        reply: Reply<pg::Done>,
     },
     /// A statement that is neither a query nor a change of rows.
     Utility {
@@ -71,7 +72,7 @@ pub enum Ask {
         /// Around it.
         within: Within,
         /// What it has done.
-        reply: Reply<Answer>,
+        reply: Reply<pg::Done>,
     },
     /// One of PostgreSQL's functions that wait for something.
     Call {
@@ -82,6 +83,17 @@ pub enum Ask {
         /// The value.
         reply: Reply<Datum>,
     },
+    /// A function begins that has settings or a user of its own.
+    EnterFunction {
+        /// Each as `name=value`.
+        settings: Vec<String>,
+        /// The oid of the owner of a SECURITY DEFINER function.
+        user: Option<u32>,
+        /// Done.
+        reply: Reply<()>,
+    },
+    /// That function ends.
+    LeaveFunction(Reply<()>),
     /// A block begins that catches errors.
     BeginBlock(Reply<()>),
     /// It ends.
@@ -132,33 +144,48 @@ impl SessionHost {
         let given_up = || pg::Error::new(pg::SqlState::QUERY_CANCELED, "canceling statement due to user request");
         let (reply, answer) = oneshot::channel();
         self.ask.send(ask(reply)).map_err(|_| given_up())?;
-        answer.blocking_recv().map_err(|_| given_up())?
+        let (result, catalog) = answer.blocking_recv().map_err(|_| given_up())?;
+        *self.catalog.lock() = catalog;
+        result
     }
-    fn sequence(&self, schema: &str, name: &str) -> pg::Result<Sequence> {
-        self.catalog.lock().resolve_sequence(Some(schema), name).cloned().map_err(outside)
-    }
-    fn done(&self, (done, catalog): Answer) -> pg::Done {
-        if let Some(catalog) = catalog {
-            *self.catalog.lock() = catalog;
-        }
-        done
+    fn sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
+        let catalog = self.catalog.lock();
+        let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
+        catalog.check_sequence(sequence, used).map_err(outside)?;
+        Ok(Sequence::clone(sequence))
     }
 }
 
 impl pg::Host for SessionHost {
+    fn authority(&self) -> Option<Arc<dyn Authority>> {
+        Some(Arc::<CatalogSnapshot>::clone(&self.catalog.lock()))
+    }
+    fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
+        let catalog = Arc::clone(&self.catalog.lock());
+        let gone =
+            || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
+        let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
+        let user = function.map(|function| catalog.protection(&function).owner);
+        self.wait(|reply| Ask::EnterFunction { settings: settings.to_vec(), user, reply })
+    }
+    fn leave_function(&self) -> pg::Result<()> {
+        self.wait(Ask::LeaveFunction)
+    }
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
-        let drawn = self.runtime.block_on(self.sequences.next(&self.sequence(schema, sequence)?, 1));
+        let drawn = self
+            .runtime
+            .block_on(self.sequences.next(&self.sequence(schema, sequence, SequenceUse::Next(&self.written))?, 1));
         drawn.map_err(outside)?.pop().ok_or_else(|| pg::Error::internal("nothing was drawn"))
     }
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
         let value = match sequence {
-            Some((schema, name)) => self.sequences.current(&self.sequence(schema, name)?),
+            Some((schema, name)) => self.sequences.current(&self.sequence(schema, name, SequenceUse::Current)?),
             None => self.sequences.last(),
         };
         value.map_err(outside)
     }
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
-        let sequence = self.sequence(schema, sequence)?;
+        let sequence = self.sequence(schema, sequence, SequenceUse::Set)?;
         self.runtime.block_on(self.sequences.set(&sequence, value, called)).map_err(outside)
     }
     fn interrupted(&self) -> pg::Result<()> {
@@ -180,11 +207,11 @@ impl pg::Host for SessionHost {
     }
     fn execute(&self, statement: pg::Statement, parameters: Vec<pg::Value>) -> pg::Result<pg::Done> {
         let (statement, within) = (Box::new(statement), self.within.clone());
-        Ok(self.done(self.wait(|reply| Ask::Execute { statement, parameters, within, reply })?))
+        self.wait(|reply| Ask::Execute { statement, parameters, within, reply })
     }
     fn utility(&self, text: &str) -> pg::Result<pg::Done> {
         let (text, within) = (text.to_owned(), self.within.clone());
-        Ok(self.done(self.wait(|reply| Ask::Utility { text, within, reply })?))
+        self.wait(|reply| Ask::Utility { text, within, reply })
     }
     fn call(&self, name: &str, types: &[u32], arguments: &[pg::Value], gives: u32) -> pg::Result<pg::Value> {
         let datum = |(value, oid): (&pg::Value, &u32)| match value {

@@ -8,8 +8,8 @@ use pg::Names;
 use super::names::{self, Spoken};
 use crate::{catalog::CatalogSnapshot, error::SqlResult};
 
-/// Catalogs whose names are kept at most: sessions with a search path or temporary tables of their own have one each.
-const MAX_CATALOGS: usize = 8;
+/// Catalogs whose names are kept at most: each user and search path has one, and each session with temporary tables.
+const MAX_CATALOGS: usize = 32;
 /// Of each catalog; one has some 100 KiB.
 const MAX_NAMES: usize = 32;
 

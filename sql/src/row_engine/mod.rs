@@ -38,7 +38,7 @@ mod write;
 
 pub use columns::{Given, by_columns, explained};
 pub use expression::Expression;
-pub use host::{Answer, Ask, Caller, Within, outside};
+pub use host::{Ask, Caller, Reply, Within, outside};
 pub use plan::{RowChange, RowPlan};
 pub use run::{is_limit, run, run_within, turn};
 

@@ -172,6 +172,7 @@ impl<'a> Wanted<'a> {
         }
         let snapshot = self.snapshot;
         self.one(table);
+        snapshot.policies_of(table.id).iter().flat_map(|policy| policy.conditions()).for_each(|id| self.by_id(id));
         if !table.family.children.is_empty() {
             snapshot.descendants(table.id).into_iter().for_each(|member| self.one(member));
         }
@@ -232,7 +233,11 @@ impl<'a> Wanted<'a> {
             let named = |object: &&Object| {
                 let mut names = std::iter::once(&object.name).chain(&object.others);
                 match object.kind {
-                    ObjectKind::Note | ObjectKind::Extension | ObjectKind::Query | ObjectKind::Database => false,
+                    ObjectKind::Note
+                    | ObjectKind::Extension
+                    | ObjectKind::Query
+                    | ObjectKind::Condition
+                    | ObjectKind::Database => false,
                     ObjectKind::Operator => names.any(|name| text.contains(name)),
                     _ => names.any(|name| is_named(name)),
                 }

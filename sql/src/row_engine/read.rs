@@ -63,7 +63,7 @@ type Place = (u32, Bytes);
 
 /// The rows that the parts of a plan can be about, by the tables' oids.
 pub async fn tables(
-    plan: &RowPlan,
+    (plan, scans): (&RowPlan, &[Vec<Scan>]),
     work: &Work<'_>,
     parameters: &[Value],
     budget: usize,
@@ -75,8 +75,8 @@ pub async fn tables(
         }
     }
     let mut reading = Reading { plan, work, parameters, left: budget, tables: HashMap::new(), kept };
-    for part in &plan.parts {
-        reading.part(&part.scans).await?;
+    for scans in scans {
+        reading.part(scans).await?;
     }
     let found = |read: Read| read.rows.into_iter().map(|(key, row)| Found { key, row }).collect();
     Ok(reading.tables.into_iter().map(|(oid, read)| (oid, found(read))).collect())
@@ -135,6 +135,7 @@ impl Reading<'_> {
             let values = match source {
                 Source::Values(oid, values) => typed(*oid, values.iter()),
                 Source::Parameter(number) => self.parameter(*number),
+                Source::Computed(_) => None,
                 Source::Column { scan, column } => {
                     let Some(places) = &done[*scan] else { continue };
                     self.column(scans[*scan].table, places, *column)
@@ -186,7 +187,7 @@ impl Reading<'_> {
         }
         let narrowed = match conditions.is_empty() {
             true => None,
-            false => narrow(&table, conditions, &self.plan.catalog, self.work).await?,
+            false => narrow(&table, conditions, &self.plan.catalog, (self.work, &mut self.left)).await?,
         };
         let all = narrowed.is_none();
         let rows = match narrowed {
@@ -213,7 +214,7 @@ async fn narrow(
     table: &Table,
     conditions: Vec<Condition>,
     catalog: &CatalogSnapshot,
-    work: &Work<'_>,
+    (work, left): (&Work<'_>, &mut usize),
 ) -> SqlResult<Option<Vec<Found>>> {
     let (mut types, mut params, mut wheres) = (Vec::new(), Vec::new(), Vec::new());
     for (column, values) in conditions {
@@ -233,24 +234,35 @@ async fn narrow(
     let Ok(compiled) = compile::compile(&statement, catalog, &types) else { return Ok(None) };
     let plan = Arc::new(compiled.plan);
     let work = Work { params: &params, ..work.reading(work.reader.clone()) };
-    let datums = read_by(&plan, &work).await?;
+    let datums = read_by(&plan, &work, left).await?;
     let codec = TableCodec::new(table);
     let found = |row: &[Datum]| Ok(Found { key: codec.key(row)?, row: row.to_vec() });
     datums.chunks(table.columns.len()).map(found).collect::<SqlResult<_>>().map(Some)
 }
 
-async fn read_by(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Vec<Datum>> {
+/// The values of the rows. 54000 when a range has more bytes than are `left`.
+async fn read_by(plan: &Arc<KeyPlan>, work: &Work<'_>, left: &mut usize) -> SqlResult<Vec<Datum>> {
     let mut datums = Vec::new();
+    let bytes = |datum: &Datum| match datum {
+        Datum::Text(text) => text.as_str().len(),
+        Datum::Bytea(bytes) | Datum::Other(bytes) => bytes.len(),
+        _ => size_of::<u64>(),
+    };
+    let mut take = |more: Vec<Datum>| {
+        *left = left.checked_sub(more.iter().map(bytes).sum()).ok_or_else(|| too_large(&plan.target().table))?;
+        datums.extend(more);
+        SqlResult::Ok(())
+    };
     match keyrun::read(plan, work).await? {
         keyrun::Read::Rows(rows) => return Ok(rows.datums),
         keyrun::Read::Range(mut range) => {
             while let Some(rows) = range.next().await? {
-                datums.extend(rows.datums);
+                take(rows.datums)?;
             }
         }
         keyrun::Read::Index(mut index) => {
             while let Some(rows) = index.next().await? {
-                datums.extend(rows.datums);
+                take(rows.datums)?;
             }
         }
     }

@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use pg::Value;
+use pg::{RowCheck, Value};
 use tokio::{
     runtime::RuntimeFlavor,
     sync::{Semaphore, SemaphorePermit, mpsc, oneshot},
@@ -33,7 +33,7 @@ use super::{
     write,
 };
 use crate::{
-    catalog::store,
+    catalog::{CatalogSnapshot, Table, store},
     dml::foreign,
     error::{SqlError, SqlResult, SqlState},
     keyplan::run::Rows,
@@ -97,7 +97,7 @@ pub(super) fn parameters(plan: &RowPlan, work: &Work<'_>) -> SqlResult<Vec<Value
 /// What functions may know of the session.
 pub(super) fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, backend: &Backend) -> pg::Facts {
     pg::Facts {
-        user: backend.user.clone(),
+        user: pg::User::of(Arc::<CatalogSnapshot>::clone(&plan.catalog)),
         database: backend.database.name.clone(),
         database_id: backend.database.id,
         pid: backend.pid as i32,
@@ -167,6 +167,7 @@ impl<'s> Run<'s> {
         let stopped = Arc::<AtomicBool>::default();
         let (ask, asks) = mpsc::unbounded_channel();
         let host = SessionHost {
+            written: plan.changes().map(|change| change.table.id).collect(),
             catalog: Mutex::new(Arc::clone(&plan.catalog)),
             sequences: Arc::clone(work.sequences),
             backend: Arc::clone(backend),
@@ -226,12 +227,55 @@ impl<'s> Run<'s> {
         self.plan.parts[self.at].statement.names()
     }
 
+    /// The scans of each part, with the values of the expressions that columns are compared with.
+    async fn scans(&self) -> SqlResult<Vec<Vec<pg::Scan>>> {
+        let mut scans: Vec<_> = self.plan.parts.iter().map(|part| part.scans.clone()).collect();
+        if !scans
+            .iter()
+            .flatten()
+            .flat_map(|scan| &scan.equal)
+            .any(|(_, source)| matches!(source, pg::Source::Computed(_)))
+        {
+            return Ok(scans);
+        }
+        self.on_thread(move |part, run| {
+            scans.iter_mut().for_each(|scans| part.statement.compute_sources(run, scans));
+            Ok(scans)
+        })
+        .await
+    }
+
+    /// 42501 for a row of `member` that the policies of the statement's table forbid.
+    pub async fn check_rows(
+        &self,
+        check: RowCheck,
+        (member, tables): (&Table, &Tables),
+        rows: Vec<&Vec<Datum>>,
+    ) -> SqlResult<()> {
+        let part = &self.plan.parts[self.at];
+        let Some(change) = &part.change else { return Ok(()) };
+        // An updated row that moves to another partition is inserted there.
+        let check = if change.kind == pg::WriteKind::Update { RowCheck::Updated } else { check };
+        if rows.is_empty() || !part.statement.has_check(check) {
+            return Ok(());
+        }
+        let places: Vec<usize> =
+            change.table.visible().filter_map(|(_, column)| member.position(&column.name)).collect();
+        let named = |row: &Vec<Datum>| {
+            places.iter().map(|at| values::value(&row[*at], member.columns[*at].column_type)).collect()
+        };
+        let rows = (pg::oids::oid_of(member.id), rows.into_iter().map(named).collect::<SqlResult<_>>()?);
+        let values = Arc::clone(&tables.values);
+        self.on_thread(move |part, run| part.statement.check_rows(run, &values, check, rows)).await
+    }
+
     /// Reads the tables.
     pub async fn tables(&self, work: &Work<'_>) -> SqlResult<Tables> {
         if self.columns.is_some() {
             return Ok(Tables { values: Arc::default(), found: HashMap::new() });
         }
-        let mut found = read::tables(&self.plan, work, &self.shared.parameters, self.budget).await?;
+        let mut found =
+            read::tables((&self.plan, &self.scans().await?), work, &self.shared.parameters, self.budget).await?;
         let left_out = self.left_out.lock().clone();
         if !left_out.is_empty() {
             found.values_mut().for_each(|rows| rows.retain(|row| !left_out.contains(&row.key)));
@@ -271,13 +315,15 @@ impl<'s> Run<'s> {
         let names = names::of(&text, &self.plan.catalog)?;
         let types: Vec<u32> = parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()).collect();
         let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("an empty statement"))?;
-        let statement = Box::new(pg::Statement::new(&parsed, names, &types, false, &self.shared.facts)?);
+        // The action of a foreign key needs no privilege and passes all policies.
+        let facts = pg::Facts { user: pg::User::default(), ..self.shared.facts.clone() };
+        let statement = Box::new(pg::Statement::new(&parsed, names, &types, false, &facts)?);
         let parameters = parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<_>>()?;
         let (reply, done) = oneshot::channel();
         let within = self.within.clone();
         self.asks.lock().await.1.answer(Ask::Execute { statement, parameters, within, reply }).await;
-        done.await.map_err(|_| SqlError::internal("a statement without an answer"))??;
+        done.await.map_err(|_| SqlError::internal("a statement without an answer"))?.0?;
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 use kv::RowLockMode;
 use parking_lot::Mutex;
-use pg::{Value, WriteKind, Written};
+use pg::{RowCheck, Value, WriteKind, Written};
 
 use super::{
     family::{self, Member},
@@ -107,7 +107,15 @@ pub(super) async fn replace(
         let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
         match triggers.kind {
             WriteKind::Delete => target.delete(txn, &changes, certainty).await?,
-            _ => target.update(txn, &changes, certainty, work.plant).await?,
+            _ => {
+                run.check_rows(
+                    RowCheck::Updated,
+                    (&target.table, tables),
+                    changes.iter().map(|change| &change.row).collect(),
+                )
+                .await?;
+                target.update(txn, &changes, certainty, work.plant).await?;
+            }
         }
         kept.extend(written);
         changed.extend(changes);
@@ -154,6 +162,10 @@ async fn merge(
         rows.extend(match triggers.kind {
             WriteKind::Insert => insert(run, (change, triggers), target, (tables, work), written).await?,
             kind => {
+                let check = if kind == WriteKind::Delete { RowCheck::BeforeDelete } else { RowCheck::BeforeUpdate };
+                let old =
+                    written.iter().filter_map(|row| Some(&tables.found.get(&change.oid)?.get(row.old?)?.row)).collect();
+                run.check_rows(check, (&target.table, tables), old).await?;
                 let changes = becoming(kind, (change, target), tables, &written)?;
                 replace((run, triggers), target, (tables, work), (written, changes)).await?
             }
@@ -182,6 +194,7 @@ pub(super) async fn insert(
             rows.push(row);
         }
         written.extend(part);
+        run.check_rows(RowCheck::Inserted, (&target.table, tables), rows[first..].iter().collect()).await?;
         if change.conflict.is_none() {
             let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
             target.insert(txn, &rows[first..], certainty).await?;
@@ -208,6 +221,8 @@ async fn upsert(
 ) -> SqlResult<Vec<Vec<Datum>>> {
     let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
     let met = conflict::meet(target, by, updates, txn, rows, certainty).await?;
+    run.check_rows(RowCheck::BeforeUpdate, (&target.table, tables), met.pairs().iter().map(|pair| &pair.old).collect())
+        .await?;
     let visible = |row: &[Datum]| read::visible(&target.table, row);
     let pairs = met.pairs().iter().map(|pair| Ok((visible(&pair.old)?, visible(&pair.excluded)?)));
     let pairs = pairs.collect::<SqlResult<Vec<_>>>()?;
@@ -226,6 +241,7 @@ async fn upsert(
             }
         });
     }
+    run.check_rows(RowCheck::Updated, (&target.table, tables), changed.iter().flatten().collect()).await?;
     let after = changed.iter().zip(old).filter_map(|(new, old)| Some((old, visible(new.as_ref()?))));
     let after = after.map(|(old, new)| Ok((Some(old), Some(new?)))).collect::<SqlResult<Vec<_>>>()?;
     let resolved = met.resolve(target, changed);

@@ -57,8 +57,10 @@ pub(crate) struct Backends {
 pub struct Backend {
     /// What takes the place of a process id, never 0.
     pub pid: u32,
-    /// The user.
+    /// The name of the role that has logged in.
     pub user: String,
+    /// The oid of that role.
+    pub role: u32,
     /// The database.
     pub database: Database,
     /// What it draws from.
@@ -108,7 +110,7 @@ impl Backends {
     pub(crate) fn enter(
         &self,
         store: u64,
-        (startup, database): (&Startup, Database),
+        (startup, role, database): (&Startup, u32, Database),
         sequences: Arc<Sequences>,
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<Advisory>,
@@ -124,6 +126,7 @@ impl Backends {
         let backend = Arc::new(Backend {
             pid,
             user: startup.user.clone(),
+            role,
             database,
             sequences,
             advisory: advisory(pid),
@@ -153,6 +156,11 @@ impl Backends {
     /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.all.lock().len()
+    }
+
+    /// How many sessions have logged in as this role.
+    pub(crate) fn of_role(&self, role: u32) -> usize {
+        self.all.lock().values().filter(|backend| backend.role == role).count()
     }
 
     /// Cancels what every session does.

@@ -8,6 +8,7 @@ use proto::wire::SignalRequest;
 
 use super::{Backend, Session, settings::Settings, transaction::State};
 use crate::{
+    access::SequenceUse,
     advisory::{Ask, Name, Scope},
     catalog::store,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -55,8 +56,8 @@ impl Session {
         }
         match name {
             "current_setting" => self.current_setting(arguments),
-            "pg_cancel_backend" => signal(self.gateway.client().clone(), arguments, false).await,
-            "pg_terminate_backend" => signal(self.gateway.client().clone(), arguments, true).await,
+            "pg_cancel_backend" => self.signal(arguments, false).await,
+            "pg_terminate_backend" => self.signal(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
                 let wait = self.wait_of(arguments);
                 let clock = Arc::clone(&self.gateway.config().clock);
@@ -87,6 +88,24 @@ impl Session {
         }
     }
 
+    /// Of a session on any node: whether there is one. The timeout is taken and not waited for: it ends as soon as its node hears of it.
+    async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+        let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
+        // A process id that nobody has.
+        let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
+        let client = self.gateway.client().clone();
+        if !self.snapshot().is_superuser() {
+            let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+            let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
+            if targets.is_empty() {
+                return Ok(Datum::Bool(false));
+            }
+            targets.iter().try_for_each(|target| self.check_signal(&target.user, terminate))?;
+        }
+        let signal = SignalRequest { pid, terminate, ..Default::default() };
+        Ok(Datum::Bool(client.signal(signal).await?))
+    }
+
     /// The transaction's id is its start timestamp: who has begun before it is not in its snapshot.
     async fn transaction_id(&mut self, name: &str) -> SqlResult<Datum> {
         let (reader, _) = self.reader().await?;
@@ -108,6 +127,10 @@ impl Session {
         let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
         let snapshot = self.snapshot();
         let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
+        // `pg_sequences` asks about every sequence.
+        if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
+            return Ok(Datum::Null);
+        }
         let (reader, _) = self.reader().await?;
         let value = store::sequence_value(reader.main(), sequence).await?;
         Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
@@ -146,16 +169,7 @@ impl Session {
         if OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name)) {
             return Err(SqlError::unsupported(format!("set_config of {name}")).with_hint("Use SET TRANSACTION."));
         }
-        self.before_setting();
-        let change = match text(arguments, 1) {
-            Some(value) => self.settings.set(name, value)?,
-            None => self.settings.reset(name)?,
-        };
-        self.changes.extend(change);
-        self.look_anew();
-        if !is_true(arguments, 2) {
-            self.after_setting(name);
-        }
+        self.assign(name, text(arguments, 1), is_true(arguments, 2))?;
         self.settings.show(name).map(Datum::text)
     }
 
@@ -179,15 +193,6 @@ impl Session {
         };
         Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
     }
-}
-
-/// Of a session on any node: whether there is one. The timeout is taken and not waited for: it ends as soon as its node hears of it.
-async fn signal(client: kv::Client, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
-    let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
-    // A process id that nobody has.
-    let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
-    let signal = SignalRequest { pid, terminate, ..Default::default() };
-    Ok(Datum::Bool(client.signal(signal).await?))
 }
 
 /// What a function does with an advisory lock.

@@ -8,7 +8,7 @@ use super::{Session, command::SchemaStatement, own, plan::PlanKind, portal::Runn
 use crate::{
     error::{SqlError, SqlResult, SqlState},
     query::catalog::table::SystemTable,
-    row_engine::{Answer, Ask, Caller, RowPlan, Within, names, outside, run_within},
+    row_engine::{Ask, Caller, Reply, RowPlan, Within, names, outside, run_within},
     types::FormatSettings,
     work::Work,
 };
@@ -19,30 +19,37 @@ impl Caller for Session {
     }
     fn answer<'a>(&'a mut self, ask: Ask) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            // Whoever asked may have been stopped: then nobody takes the answer.
             match ask {
                 Ask::Execute { statement, parameters, within, reply } => {
                     let before = self.schema_changes;
                     let done = self.run_called(*statement, parameters, within.clone()).await;
-                    drop(reply.send(done.and_then(|done| self.renewed(done, before, &within)).map_err(outside)));
+                    self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
                 }
                 Ask::Utility { text, within, reply } => {
                     let before = self.schema_changes;
                     let done = self.run_utility(&text).await.map(|count| (Vec::new(), count));
-                    drop(reply.send(done.and_then(|done| self.renewed(done, before, &within)).map_err(outside)));
+                    self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
                 }
                 Ask::Call { name, arguments, reply } => {
                     let value = self.call(&name, &arguments).await;
-                    drop(reply.send(value.map_err(outside)));
+                    self.reply(reply, value);
+                }
+                Ask::EnterFunction { settings, user, reply } => {
+                    let entered = self.enter_frame(&settings, user);
+                    self.reply(reply, entered.map(drop));
+                }
+                Ask::LeaveFunction(reply) => {
+                    self.leave_frames(self.settings.frames().saturating_sub(1));
+                    self.reply(reply, Ok(()));
                 }
                 Ask::BeginBlock(reply) => {
                     let name = self.next_block();
                     let begun = self.place_savepoint(name).await;
-                    drop(reply.send(begun.map_err(outside)));
+                    self.reply(reply, begun);
                 }
                 Ask::EndBlock { keep, reply } => {
                     let ended = self.end_called_block(keep).await;
-                    drop(reply.send(ended.map_err(outside)));
+                    self.reply(reply, ended);
                 }
             }
         })
@@ -53,6 +60,12 @@ impl Caller for Session {
 const BLOCK: char = '\0';
 
 impl Session {
+    /// The function may have been stopped: then nobody takes the reply.
+    fn reply<T>(&self, reply: Reply<T>, result: SqlResult<T>) {
+        let catalog = self.snapshot();
+        drop(reply.send((result.map_err(|error| outside(catalog.redacted(error))), catalog)));
+    }
+
     fn next_block(&mut self) -> String {
         let open = match &self.transaction.state {
             State::Open(open) => open.savepoints.len(),
@@ -73,15 +86,9 @@ impl Session {
     }
 
     /// What names mean now, if the schema has changed.
-    fn renewed(&self, (rows, count): (pg::Rows, u64), before: u64, within: &Within) -> SqlResult<Answer> {
-        let mut done = pg::Done { rows, count, names: None };
-        if self.schema_changes == before {
-            return Ok((done, None));
-        }
-        let snapshot = self.snapshot();
-        let schemas = snapshot.searched().schemas().map(str::to_owned).collect();
-        done.names = Some(pg::Renamed { names: names::of(&within.sql, &snapshot)?, schemas });
-        Ok((done, Some(snapshot)))
+    fn renewed(&self, (rows, count): (pg::Rows, u64), before: u64, within: &Within) -> SqlResult<pg::Done> {
+        let names = (self.schema_changes != before).then(|| names::of(&within.sql, &self.snapshot())).transpose()?;
+        Ok(pg::Done { rows, count, names })
     }
 
     async fn run_called(
@@ -111,14 +118,17 @@ impl Session {
             sequences: &backend.sequences,
             plant: gateway.plant(),
         };
-        let (count, rows) = run_within(&Arc::new(plan), parameters, &work, (&backend, within), self).await?;
+        let depth = self.settings.frames();
+        let done = run_within(&Arc::new(plan), parameters, &work, (&backend, within), self).await;
+        self.leave_frames(depth);
+        let (count, rows) = done?;
         drop(work);
         self.commit_filling(filling).await?;
         Ok((rows, count as u64))
     }
 
     /// Runs a statement that is no query: how many rows it has written.
-    async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
+    pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
         let prepared = self.prepare_read(text.to_owned(), own::read(text)?, Vec::new())?;
         let running = match prepared.plan.kind.clone() {
             PlanKind::Empty => return Ok(0),

@@ -3,35 +3,39 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use datafusion::sql::sqlparser::ast::{
-    AlterIndexOperation, AlterTable, DateTimeField, DiscardObject, Expr, Ident, ObjectType, Reset, Set,
-    SetSessionAuthorizationParamKind, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
-    UnaryOperator, Value,
+    AlterIndexOperation, AlterTable, DateTimeField, DiscardObject, Expr, Ident, ObjectType, Reset, Set, Statement,
+    TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
 };
+use pg::access::AccessChange;
 
 use super::{
     Session, TransactionStatus,
     plan::{self, PlanKind},
     portal::{Portal, Prepared, Running, Tag, no_statement},
-    settings::{SEARCH_PATH, Settings},
+    settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings},
     step::{RowBatch, RowShape},
     transaction::State,
 };
 use crate::{
+    access::{Class, Securable},
+    catalog::CatalogSnapshot,
     ddl::{
         Pending,
         alter::{Altering, rename_index},
+        authorize,
         constraint::Alone,
-        create_table, database, drop_table, family, heirs, index, locks, materialized, missing, object, role, sequence,
-        truncate,
+        create_table, database, drop_table, family, heirs, index, locks, materialized, missing, object, owner, policy,
+        role, sequence, truncate,
     },
     dml::Isolation,
     error::{Severity, SqlError, SqlResult, SqlState},
     eval::{Compiler, ParamTypes, Refusal},
     name::{RelationName, folded, quoted},
     notify::Change,
-    query::explain,
+    query::{catalog::oids, explain},
     row_engine,
     statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
+    table_locks::Mode,
     types::{Datum, PgType},
 };
 
@@ -46,6 +50,30 @@ pub(super) enum SchemaStatement<'a> {
     Role(&'a pg::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
+    Access(&'a AccessChange),
+}
+
+impl SchemaStatement<'_> {
+    /// 42501 unless the user may change what the statement names.
+    fn authorize(self, catalog: &CatalogSnapshot) -> SqlResult<()> {
+        use materialized::Change;
+        match self {
+            _ if catalog.is_superuser() => Ok(()),
+            Self::Sql(statement) => authorize::statement(catalog, statement),
+            Self::Sequence(statement) if statement.action == Action::Alter => {
+                authorize::owner(catalog, Class::Sequence, &statement.name)
+            }
+            Self::Family(alter) => authorize::family(catalog, alter),
+            Self::Materialized(Change::Open { name, .. }) => authorize::owner(catalog, Class::Table, name),
+            Self::Materialized(Change::Drop { names, .. }) => authorize::drop(catalog, Class::Table, names),
+            Self::Materialized(Change::Close { name, .. }) => {
+                catalog.check_owner(&catalog.securable_relation(&oids::relation_name(name))?)
+            }
+            Self::Database(statement) => authorize::database(catalog, statement),
+            // These check each object when they have found it.
+            Self::Sequence(_) | Self::Define(..) | Self::Role(_) | Self::Access(_) => Ok(()),
+        }
+    }
 }
 
 /// How often a schema change on its own is run again after a conflict with another one.
@@ -62,23 +90,13 @@ impl Session {
             Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
             Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
             Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
-            Statement::Set(set) => self.set(set),
+            Statement::Set(set) => self.set(set, single),
             Statement::Reset(reset) => {
-                self.look_anew();
-                let changes = match &reset.reset {
-                    Reset::ALL => self.settings.reset_all(),
-                    Reset::SessionAuthorization => self.settings.reset("session_authorization")?.into_iter().collect(),
-                    // Nothing but that of the session can be set.
-                    Reset::ConfigurationParameter(name) if name.to_string().eq_ignore_ascii_case("role") => Vec::new(),
-                    Reset::ConfigurationParameter(name) => {
-                        let name = name.to_string();
-                        self.before_setting();
-                        let changes = self.settings.reset(&name)?.into_iter().collect();
-                        self.after_setting(&name);
-                        changes
-                    }
-                };
-                self.changes.extend(changes);
+                match &reset.reset {
+                    Reset::ALL => self.reset_all(),
+                    Reset::SessionAuthorization => self.assign(SESSION_AUTHORIZATION, None, false)?,
+                    Reset::ConfigurationParameter(name) => self.assign(&name.to_string(), None, false)?,
+                }
                 Ok(Running::done("RESET"))
             }
             Statement::ShowVariable { variable } => self.show(variable),
@@ -164,21 +182,21 @@ impl Session {
         Ok(Running::done("ROLLBACK"))
     }
 
-    /// 0A000 when a statement names another role than that of the session.
-    fn stay(&self, name: String, statement: &str) -> SqlResult<()> {
-        match name == self.backend.user {
-            true => Ok(()),
-            false => Err(SqlError::unsupported(format!("{statement} to another role"))),
-        }
+    fn reset_all(&mut self) {
+        self.schema_changes += 1;
+        let changes = self.settings.reset_all();
+        self.changes.extend(changes);
     }
 
-    fn set(&mut self, set: &Set) -> SqlResult<Running> {
+    fn set(&mut self, set: &Set, single: bool) -> SqlResult<Running> {
         match set {
             Set::SingleAssignment { scope, variable, values, .. } => {
                 let local = matches!(scope, Some(datafusion::sql::sqlparser::ast::ContextModifier::Local));
-                self.set_one(&variable.to_string(), values, local)?;
+                self.set_one(&variable.to_string(), values, (local, single))?;
             }
-            Set::SetTimeZone { local, value } => self.set_one("TimeZone", std::slice::from_ref(value), *local)?,
+            Set::SetTimeZone { local, value } => {
+                self.set_one("TimeZone", std::slice::from_ref(value), (*local, single))?
+            }
             Set::SetNames { charset_name, .. } => {
                 let change = self.settings.set("client_encoding", &charset_name.value)?;
                 self.changes.extend(change);
@@ -207,22 +225,14 @@ impl Session {
                     self.changes.extend(change);
                 }
             }
-            Set::SetRole { role_name: None, .. } => {}
-            Set::SetRole { role_name: Some(name), .. } => self.stay(folded(name), "SET ROLE")?,
-            Set::SetSessionAuthorization(said) => match &said.kind {
-                SetSessionAuthorizationParamKind::Default => {}
-                SetSessionAuthorizationParamKind::User(name) => self.stay(folded(name), "SET SESSION AUTHORIZATION")?,
-            },
             _ => return Err(SqlError::unsupported("this form of SET")),
         }
         Ok(Running::done("SET"))
     }
 
     /// SET, or with `local` SET LOCAL: until the transaction ends.
-    fn set_one(&mut self, name: &str, values: &[Expr], local: bool) -> SqlResult<()> {
-        if local && !self.in_block() {
-            let message = "SET LOCAL can only be used in transaction blocks";
-            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    fn set_one(&mut self, name: &str, values: &[Expr], (local, single): (bool, bool)) -> SqlResult<()> {
+        if local && !self.admits_local(single)? {
             return Ok(());
         }
         let mut words: Vec<String> = values.iter().map(setting_text).collect::<SqlResult<_>>()?;
@@ -244,15 +254,7 @@ impl Session {
             let mode = if read_only { TransactionAccessMode::ReadOnly } else { TransactionAccessMode::ReadWrite };
             return if self.in_block() { self.set_modes(&[TransactionMode::AccessMode(mode)]) } else { Ok(()) };
         }
-        self.before_setting();
-        self.look_anew();
-        let change =
-            if is_default { self.settings.reset(name)? } else { self.settings.set(name, &words.join(", "))? };
-        self.changes.extend(change);
-        if !local {
-            self.after_setting(name);
-        }
-        Ok(())
+        self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
     }
 
     fn show(&mut self, variable: &[Ident]) -> SqlResult<Running> {
@@ -303,14 +305,13 @@ impl Session {
                         "DISCARD ALL cannot run inside a transaction block",
                     ));
                 }
+                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();
                 self.backend.sequences.forget();
                 self.backend.advisory.unlock_all().await;
                 self.gateway.channels().unlisten(self.backend.pid, None);
-                let changes = self.settings.reset_all();
-                self.changes.extend(changes);
-                self.look_anew();
+                self.reset_all();
                 self.drop_temporary().await;
                 Ok(Running::done("DISCARD ALL"))
             }
@@ -391,6 +392,7 @@ impl Session {
         let InnerStatement { sql, at, command } = inner;
         let plan = self.gateway.planner().plan(sql, command, &snapshot, self.said(&[], &facts));
         let plan = plan.map_err(|error| error.shifted(*at))?;
+        plan.check_privileges()?;
         let clock = Arc::clone(&self.gateway.config().clock);
         match &plan.kind {
             PlanKind::Key(plan) => {
@@ -429,6 +431,7 @@ impl Session {
             }
             Err(error) => return Err(error),
         };
+        snapshot.check_owner(&Securable::table(table))?;
         match hints.columns.iter().find(|column| table.position(column).is_none()) {
             Some(column) => {
                 let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
@@ -477,7 +480,14 @@ impl Session {
             SchemaStatement::Materialized(change) => {
                 self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
             }
+            SchemaStatement::Access(AccessChange::Policy(statement)) => {
+                let table = |catalog: &CatalogSnapshot| {
+                    Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
+                };
+                self.lock_for("a policy", table).await?;
+            }
             SchemaStatement::Define(..)
+            | SchemaStatement::Access(_)
             | SchemaStatement::Sequence(_)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => {}
@@ -494,6 +504,7 @@ impl Session {
                 "cannot change the schema in a read-only transaction",
             ));
         }
+        statement.authorize(&self.snapshot())?;
         self.lock_changed(&statement).await?;
         let txn = self.open(false)?.txn.clone();
         self.rebase();
@@ -504,6 +515,8 @@ impl Session {
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
         let searched = self.searched(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
+        let before = Arc::clone(&pending.catalog);
+        statement.authorize(&before)?;
         let tag = match statement {
             SchemaStatement::Sql(statement) => self.change_by(&mut pending, statement, &alone).await?,
             SchemaStatement::Define(sql, tag) => {
@@ -511,8 +524,9 @@ impl Session {
                 tag
             }
             SchemaStatement::Sequence(statement) => self.change_sequence(&mut pending, statement).await?,
+            SchemaStatement::Access(change) => self.change_access(&mut pending, change).await?,
             SchemaStatement::Role(statement) => {
-                let (tag, notices) = role::run(&mut pending, statement, (&self.backend.user, &self.settings.format))?;
+                let (tag, notices) = role::run(&mut pending, statement, &self.settings.format)?;
                 self.notices.extend(notices);
                 tag
             }
@@ -535,6 +549,8 @@ impl Session {
                 "ALTER TABLE"
             }
         };
+        owner::settle(&before, &mut pending)?;
+        authorize::defaults(&before, &pending)?;
         self.schema_changes += 1;
         let open = self.open(false)?;
         // Also when nothing is left of what the transaction had changed.
@@ -575,7 +591,6 @@ impl Session {
         self.notices.extend(defined?);
         if temporary.is_some() {
             self.has_temporary = true;
-            self.look_anew();
         }
         Ok(())
     }

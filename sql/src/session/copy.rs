@@ -22,7 +22,8 @@ use super::{
     transaction::State,
 };
 use crate::{
-    catalog::{CatalogSnapshot, Entered, Sequence, Table, garbage},
+    access::SequenceUse,
+    catalog::{CatalogSnapshot, Entered, Sequence, Table, acl, garbage},
     copy::{Input, RowWriter, columns_of},
     dml::{BulkWriter, Certainty, Integrity, Target, foreign::Later},
     error::{SqlError, SqlResult, SqlState},
@@ -276,10 +277,21 @@ impl Session {
     }
 
     /// The table that COPY FROM fills, with the catalog that knows it.
-    async fn entered(&mut self, named: &(Option<String>, String)) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
+    async fn entered(
+        &mut self,
+        named: &(Option<String>, String),
+        columns: &[String],
+    ) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
         loop {
             let snapshot = self.snapshot();
             let table = copied_table(&snapshot, named, true)?.clone();
+            snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
+            if snapshot.policies_for(&table, snapshot.user())?.is_some() {
+                let message = "COPY FROM not supported with row-level security";
+                return Err(
+                    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
+                );
+            }
             if self.enter_tables(&snapshot.reached_by_insert(table.id)).await? {
                 return Ok((table, snapshot));
             }
@@ -289,7 +301,7 @@ impl Session {
     async fn copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<Source> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
         self.catalog.held().await?;
-        let (table, snapshot) = self.entered(named).await?;
+        let (table, snapshot) = self.entered(named, &copy.what.columns).await?;
         self.txn().await?;
         let open = self.open(false)?;
         if open.read_only {
@@ -314,6 +326,7 @@ impl Session {
         let sequence = |at: &usize| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
+            snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
             Ok((*at, Sequence::clone(sequence)))
         };
         let drawn = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
@@ -362,6 +375,7 @@ impl Session {
                 Ok(())
             }
             Err(error) => {
+                let error = self.snapshot().redacted(error);
                 // What is left of a Query message is dropped, with its implicit transaction.
                 let simple = matches!(std::mem::replace(&mut self.active, Active::Nothing), Active::Simple(_));
                 self.fail(copy.single);

@@ -12,6 +12,7 @@ use super::{
     portal::{Portal, Running},
 };
 use crate::{
+    catalog::role::POSTGRES_OID,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
     statement::{Command, CreateAs, parse_one},
@@ -120,6 +121,8 @@ impl Session {
         let sequences: Vec<String> = sequences.map(|sequence| name(&sequence.name)).collect();
         let views = snapshot.objects().filter(|view| view.kind == ObjectKind::View && view.schema == schema);
         let views: Vec<String> = views.map(|view| name(&view.name)).collect();
+        // They may belong to any role that the session has acted as.
+        let Ok(depth) = self.enter_frame(&[], Some(POSTGRES_OID)) else { return };
         if !views.is_empty() {
             let drop = format!("DROP VIEW {} CASCADE", views.join(", "));
             let dropped = Box::pin(self.schema_change(SchemaStatement::Define(&drop, "DROP VIEW"), true)).await;
@@ -134,6 +137,7 @@ impl Session {
                 tracing::warn!(schema, %error, "temporary relations stay until their gateway is looked after");
             }
         }
+        self.leave_frames(depth);
         self.notices.retain(|notice| notice.severity == Severity::Error);
     }
 }

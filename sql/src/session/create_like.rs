@@ -7,7 +7,7 @@ use pg::{CreateLike, Like};
 
 use super::{Session, command::SchemaStatement, portal::Running};
 use crate::{
-    catalog::{CatalogSnapshot, ColumnDescriptor},
+    catalog::{CatalogSnapshot, ColumnDescriptor, acl},
     ddl::definition::{self, Definitions},
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
@@ -52,6 +52,7 @@ fn written_out(snapshot: &Arc<CatalogSnapshot>, create: &CreateLike, sql: &str) 
     let (mut text, mut copied, mut after) = (String::new(), 0, Vec::new());
     for like in &create.likes {
         let definitions = definitions(snapshot, like, &new)?;
+        snapshot.check(&snapshot.securable_relation(&like.table)?, acl::SELECT)?;
         if definitions.columns.is_empty() {
             return Err(SqlError::unsupported("LIKE of a table without columns"));
         }

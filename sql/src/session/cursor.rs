@@ -51,6 +51,7 @@ impl Session {
             }
             check_count(self.portals.len(), "portals")?;
             let prepared = self.prepare_command(cursor.query.clone(), declare.query.clone(), types)?;
+            prepared.plan.check_privileges()?;
             let prepared = Prepared { named: Some(self.named_now(text, true)), ..prepared };
             let mut portal = Portal::new(Arc::new(prepared), params);
             portal.rows = Some(Box::new(CursorRows::new(cursor.scroll)));

@@ -14,6 +14,7 @@
 //! | `plan` | which way a statement goes |
 //! | `run` | statements on rows, with their retries |
 //! | `command` | everything else: SET, DDL, PREPARE … |
+//! | `identity` | the roles that the session acts as |
 //! | `own` | statements without a plan, a file each |
 //! | `constraints` | what is checked at COMMIT |
 //! | `copy` | COPY |
@@ -35,6 +36,7 @@ mod create_as;
 mod create_like;
 mod cursor;
 mod extended;
+mod identity;
 mod idle_settings;
 mod own;
 mod past;
@@ -44,7 +46,7 @@ mod regions;
 mod run;
 mod savepoint;
 mod scroll;
-mod search_path;
+pub(crate) mod search_path;
 pub mod settings;
 pub(crate) mod simple;
 mod start_options;
@@ -139,7 +141,7 @@ pub struct Session {
     deadline: Option<Instant>,
     /// It has made temporary tables.
     has_temporary: bool,
-    /// Counts its changes of the schema.
+    /// Counts the changes of what names mean to the session: of the schema, the search path, the user.
     schema_changes: u64,
     view: search_path::View,
 }
@@ -148,19 +150,17 @@ impl Session {
     pub(crate) fn new(
         gateway: Arc<Gateway>,
         catalog: Arc<LeasedCatalog>,
-        (startup, database): (Startup, Database),
+        (startup, role, database): (&Startup, u32, Database),
     ) -> SqlResult<Self> {
-        let settings = Settings::new(&startup.user, &startup.parameters).map_err(SqlError::fatal)?;
-        let backend = gateway.enter((&startup, database), &catalog);
+        let backend = gateway.enter((startup, role, database), &catalog);
         let me = SessionId { gateway: gateway.id(), pid: backend.pid };
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
         let transaction = Transaction { state: State::Idle, fence: catalog.fence(backend.pid), tables };
-        backend.set_application_name(settings.show("application_name")?);
-        Ok(Session {
+        let mut session = Session {
             gateway,
             catalog,
-            changes: settings.reported(),
-            settings,
+            changes: Vec::new(),
+            settings: Settings::default(),
             backend,
             transaction,
             statements: HashMap::new(),
@@ -172,7 +172,10 @@ impl Session {
             has_temporary: false,
             schema_changes: 0,
             view: search_path::View::default(),
-        })
+        };
+        session.begin_settings(startup).map_err(SqlError::fatal)?;
+        session.backend.set_application_name(session.settings.show("application_name")?);
+        Ok(session)
     }
 
     /// The next step of what `execute` or `simple` started; `None` at its end.

@@ -12,7 +12,11 @@ use pg::WriteKind;
 
 use super::{own::OwnStatement, settings, step::Field};
 use crate::{
-    catalog::{CatalogSnapshot, TableDescriptor, snapshot::Searched},
+    access::SequenceUse,
+    catalog::{
+        CatalogSnapshot, TableDescriptor, acl,
+        snapshot::{Actor, Searched},
+    },
     error::{SqlError, SqlResult, SqlState},
     eval::Refusal,
     keyplan::{KeyPlan, ModifyPlan, compile},
@@ -71,6 +75,8 @@ pub struct StatementPlan {
     pub kind: PlanKind,
     /// [`CatalogSnapshot::plan_version`] of what it was planned for; 0 when it does not depend on it.
     pub version: u64,
+    /// The user that it was planned for.
+    pub actor: Actor,
     /// Types of the client's parameters.
     pub param_types: Vec<PgType>,
     /// The result's columns; `None` when it has none.
@@ -172,6 +178,7 @@ impl StatementPlan {
         StatementPlan {
             kind,
             version: 0,
+            actor: Actor::default(),
             param_types: Vec::new(),
             fields: None,
             tables: Vec::new(),
@@ -199,6 +206,7 @@ impl StatementPlan {
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
+            actor: catalog.searched().actor,
             param_types,
             linked,
             ..StatementPlan::plain(PlanKind::Empty)
@@ -224,10 +232,17 @@ impl StatementPlan {
             volatile: writes || plan.volatile,
             param_types: plan.parameters.clone(),
             version: catalog.plan_version(),
+            actor: catalog.searched().actor,
             linked,
             kind: PlanKind::Rows(Arc::new(plan)),
             ..StatementPlan::plain(PlanKind::Empty)
         }
+    }
+
+    /// 42501 when the plan's user may not run it. A key plan is only made for a user who may.
+    pub fn check_privileges(&self) -> SqlResult<()> {
+        let PlanKind::Rows(plan) = &self.kind else { return Ok(()) };
+        Ok(plan.parts.iter().try_for_each(|part| part.statement.check_privileges())?)
     }
 
     /// The result looks the same: as many columns of the same types.
@@ -358,7 +373,7 @@ impl StatementPlanner {
         let Ok(Command::Sql(statement)) = parse_one(&text) else { return Ok(None) };
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Ok(match compile::compile(&statement, catalog, types) {
-            Ok(compiled) if compiled.params.len() == types.len() => {
+            Ok(compiled) if compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 Some(plan).filter(|plan| !fires(plan, catalog) && check_materialized(plan, catalog).is_ok())
             }
@@ -446,13 +461,13 @@ impl StatementPlanner {
     ) -> SqlResult<StatementPlan> {
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         match compile::compile(statement, catalog, said.declared) {
-            Ok(compiled) => {
+            Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
                 return if fires(&plan, catalog) { self.rows(sql, catalog, said, None) } else { Ok(plan) };
             }
             Err(Refusal::Error(error)) => return self.rows(sql, catalog, said, Some(error)),
-            Err(Refusal::Unknown) => {}
+            Ok(_) | Err(Refusal::Unknown) => {}
         }
         self.rows(sql, catalog, said, None)
     }
@@ -487,6 +502,27 @@ impl StatementPlanner {
         }
         Ok(plan)
     }
+}
+
+/// The user's privileges on the whole table cover a key plan. Columns, policies and refusals are left to the row engine.
+fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
+    if catalog.is_superuser() {
+        return true;
+    }
+    let table = &plan.target().table;
+    let needed = match plan {
+        KeyPlan::Read(_) if !plan.locks() => acl::SELECT,
+        KeyPlan::Insert(insert) => {
+            let may_draw = |sequence: &_| catalog.check_sequence(sequence, SequenceUse::Next(&[table.id])).is_ok();
+            if !insert.draws.iter().flatten().all(|sequence| may_draw(sequence)) {
+                return false;
+            }
+            acl::INSERT | if insert.returning.is_some() { acl::SELECT } else { 0 }
+        }
+        KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => acl::SELECT | acl::DELETE,
+        KeyPlan::Read(_) | KeyPlan::Modify(_) => acl::SELECT | acl::UPDATE,
+    };
+    catalog.has_whole(table, needed)
 }
 
 /// 42809 for changes of a materialized view, 55000 for one without rows.

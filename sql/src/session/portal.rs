@@ -22,7 +22,7 @@ use crate::{
 pub(super) const MAX_NAMED: usize = 10_000;
 
 /// A prepared statement.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Prepared {
     pub sql: String,
     pub command: Command,

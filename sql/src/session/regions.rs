@@ -8,6 +8,7 @@ use proto::wire::OperatorState;
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
+    access::Securable,
     catalog::Table,
     ddl::{borders, create_table},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -45,6 +46,7 @@ impl Session {
             Target::Index { name, if_exists } => self.table_of_index(name, *if_exists)?,
         };
         if let Some(table) = table {
+            self.snapshot().check_owner(&Securable::table(&table))?;
             let keys = self.borders(&table, split)?;
             self.cut(keys).await?;
         }
@@ -91,11 +93,7 @@ impl Session {
     fn table_of_index(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
         let name = RelationName::new(name)?;
         let snapshot = self.snapshot();
-        let mut tables = snapshot.tables();
-        let here = |table: &&Table| {
-            table.has_index(&name.name) && name.schema.as_ref().is_none_or(|schema| *schema == table.schema)
-        };
-        match tables.find(here) {
+        match snapshot.table_of_index(name.schema.as_deref(), &name.name) {
             Some(table) if table.primary_key.as_ref() != Some(&name.name) => {
                 Err(SqlError::unsupported("ALTER INDEX … SPLIT of a secondary index"))
             }

@@ -12,14 +12,14 @@ use std::{
 
 use arrow::record_batch::RecordBatch;
 use kv::Txn;
-use pg::WriteKind;
+use pg::{WriteKind, authority::Authority};
 
 use super::{
     Session, Step,
     cancel::Guard,
     command::SchemaStatement,
     plan::{Linked, PlanKind, Said, StatementPlan},
-    portal::{Portal, Progress, Running, Source, Tag},
+    portal::{Portal, Prepared, Progress, Running, Source, Tag},
     step::{RowBatch, RowShape},
     transaction::State,
 };
@@ -68,9 +68,10 @@ impl Session {
 
     /// What `pg` may know of the session while a statement is planned.
     pub(super) fn facts(&self) -> pg::Facts {
-        let schemas = self.snapshot().searched().schemas().map(str::to_owned).collect();
+        let catalog = self.snapshot();
+        let (schemas, user) = (catalog.schemas(), pg::User::of(catalog));
         let (database, database_id) = (self.backend.database.name.clone(), self.backend.database.id);
-        pg::Facts { schemas, database, database_id, ..values::facts(&self.settings.format, self.now_us()) }
+        pg::Facts { schemas, user, database, database_id, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
     /// When the transaction began, or would.
@@ -113,7 +114,8 @@ impl Session {
             return self.rows(portal, last).await;
         }
         let single = last && matches!(self.transaction.state, State::Idle);
-        self.start_command(portal, single).await.inspect_err(|_| self.fail(single))
+        let started = self.start_command(portal, single).await;
+        started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single))
     }
 
     /// Runs a statement that neither reads nor writes rows by itself.
@@ -162,7 +164,7 @@ impl Session {
         loop {
             let error = match self.attempt(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
-                Err(error) => error,
+                Err(error) => self.snapshot().redacted(error),
             };
             self.fail(single);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
@@ -223,6 +225,7 @@ impl Session {
                 let (prepared, facts) = (&portal.prepared, self.facts());
                 let said = self.said(&prepared.declared, &facts);
                 let wider = self.gateway.planner().rows(&prepared.sql, &self.snapshot(), said, Some(error))?;
+                wider.check_privileges()?;
                 // Of a statement that was found by its shape the literals stand in the text.
                 let params = if prepared.unparsed { &[] } else { portal.params.as_slice() };
                 self.run_plan(&wider, params, single, (None, None)).await?
@@ -255,9 +258,13 @@ impl Session {
     fn enter(&mut self, portal: &mut Portal) -> SqlResult<Option<(u32, Mode)>> {
         loop {
             let snapshot = self.snapshot();
-            if portal.plan.version != snapshot.version || snapshot.private {
+            if portal.plan.version != snapshot.version
+                || snapshot.private
+                || portal.plan.actor != snapshot.searched().actor
+            {
                 self.replan(portal, &snapshot)?;
             }
+            portal.plan.check_privileges()?;
             let catalog = &self.catalog;
             let planned = match &self.transaction.state {
                 State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
@@ -277,7 +284,7 @@ impl Session {
     }
 
     /// Plans a portal's statement again, for another version of the catalog.
-    fn replan(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn replan(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let prepared = &portal.prepared;
         let planner = self.gateway.planner();
         if prepared.unparsed {
@@ -299,6 +306,10 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
         }
         portal.plan = Arc::new(plan);
+        // The statement's next run need not plan again.
+        if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
+            *kept = Arc::new(Prepared { plan: Arc::clone(&portal.plan), ..Prepared::clone(prepared) });
+        }
         Ok(())
     }
 
@@ -374,7 +385,13 @@ impl Session {
                 keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
                 keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
             },
-            PlanKind::Rows(plan) => Box::pin(self.run_rows(plan, &statement.large, &mut work, single, shape)).await?,
+            PlanKind::Rows(plan) => {
+                let depth = self.settings.frames();
+                let running = Box::pin(self.run_rows(plan, &statement.large, &mut work, single, shape)).await;
+                // The functions of a cancelled statement never leave their frames.
+                self.leave_frames(depth);
+                running?
+            }
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };
         drop(work);

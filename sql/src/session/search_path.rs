@@ -1,15 +1,56 @@
-//! The catalog as a session sees it: with its search path and its temporary tables.
+//! The catalog as a session sees it: with its user, its search path and its temporary tables.
 
-use std::sync::Arc;
+use std::{num::NonZeroUsize, sync::Arc};
 
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::Session;
-use crate::catalog::{CatalogSnapshot, descriptor::TEMPORARY, snapshot::Searched};
+use crate::catalog::{
+    CatalogSnapshot, acl,
+    descriptor::TEMPORARY,
+    snapshot::{Actor, Searched},
+};
 
-/// The last catalog that was looked at, and how it is seen.
+/// Combinations of user and search path whose catalogs a gateway keeps. Each catalog holds a pointer for each object.
+const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
+
+/// The catalogs that a gateway's sessions see. Sessions with one catalog also share its names and its system tables.
+pub(crate) struct SeenCatalogs(Mutex<LruCache<Searched, Arc<CatalogSnapshot>>>);
+
+impl Default for SeenCatalogs {
+    fn default() -> Self {
+        SeenCatalogs(Mutex::new(LruCache::new(MAX_SHARED)))
+    }
+}
+
+impl SeenCatalogs {
+    fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: Searched) -> Arc<CatalogSnapshot> {
+        if *catalog.searched() == searched {
+            return Arc::clone(catalog);
+        }
+        if catalog.private {
+            return Arc::new(catalog.seen_from(searched));
+        }
+        if let Some(known) = self.0.lock().get(&searched).filter(|known| known.version == catalog.version) {
+            return Arc::clone(known);
+        }
+        let seen = Arc::new(catalog.seen_from(searched.clone()));
+        self.0.lock().put(searched, Arc::clone(&seen));
+        seen
+    }
+}
+
+/// The last catalog that the session has seen, with all that it was made from.
 #[derive(Default)]
-pub(super) struct View(Mutex<Option<(Arc<CatalogSnapshot>, Arc<CatalogSnapshot>)>>);
+pub(super) struct View(Mutex<Option<Seen>>);
+
+struct Seen {
+    catalog: Arc<CatalogSnapshot>,
+    path: Arc<[String]>,
+    session: (Actor, bool),
+    seen: Arc<CatalogSnapshot>,
+}
 
 impl Session {
     /// The schema of the session's temporary tables.
@@ -20,31 +61,31 @@ impl Session {
     /// Where names without a schema are looked for. `creating`: what is made may be temporary.
     pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> Searched {
         let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
-        let user = &self.backend.user;
-        let path = self.settings.path().iter().map(|name| if name == "$user" { user } else { name });
-        let is_there = |name: &&String| catalog.has_schema(name);
-        Searched { database: self.backend.database.id, path: path.filter(is_there).cloned().collect(), temporary }
+        let actor = self.settings.actor();
+        let user = catalog.roles().name_of(actor.user);
+        let (mut path, mut temporary_at) = (Vec::new(), 0);
+        for name in self.settings.path().iter().map(|name| if name == "$user" { &user } else { name }) {
+            let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
+            if name == "pg_temp" {
+                temporary_at = path.len();
+            } else if catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable) {
+                path.push(name.clone());
+            }
+        }
+        Searched { database: self.backend.database.id, path: path.into(), temporary, temporary_at, actor }
     }
 
     pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary));
         let mut view = self.view.0.lock();
-        if let Some((known, seen)) = &*view
-            && Arc::ptr_eq(known, &catalog)
-        {
-            return Arc::clone(seen);
-        }
-        let searched = self.searched(&catalog, false);
-        let seen = match *catalog.searched() == searched {
-            true => Arc::clone(&catalog),
-            false => Arc::new(catalog.seen_from(searched)),
+        let is_same = |known: &&Seen| {
+            Arc::ptr_eq(&known.catalog, &catalog) && Arc::ptr_eq(&known.path, path) && known.session == session
         };
-        *view = Some((catalog, Arc::clone(&seen)));
+        if let Some(known) = view.as_ref().filter(is_same) {
+            return Arc::clone(&known.seen);
+        }
+        let seen = self.gateway.seen_catalogs().of(&catalog, self.searched(&catalog, false));
+        *view = Some(Seen { catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) });
         seen
-    }
-
-    /// The search path or the temporary tables have changed.
-    pub(super) fn look_anew(&mut self) {
-        self.schema_changes += 1;
-        *self.view.0.lock() = None;
     }
 }

@@ -9,9 +9,10 @@ use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
 use super::{
     idle_settings::{self, Idle},
-    start_options, zone,
+    zone,
 };
 use crate::{
+    catalog::{Roles, role::POSTGRES_OID, snapshot::Actor},
     dml::Isolation,
     error::{Severity, SqlError, SqlResult, SqlState},
     query::catalog::oids,
@@ -67,11 +68,12 @@ const ROWS: &[Row] = &[
     row("in_hot_standby", "off", Kind::Fixed, true),
     row("integer_datetimes", "on", Kind::Fixed, true),
     row("IntervalStyle", "postgres", Kind::OneOf(INTERVAL_STYLES), true),
-    row("is_superuser", "on", Kind::Fixed, true),
+    row(IS_SUPERUSER, "on", Kind::Fixed, true),
     row("server_encoding", "UTF8", Kind::Fixed, true),
     row("server_version", SERVER_VERSION, Kind::Fixed, true),
     row("server_version_num", pg::facts::SERVER_VERSION_NUM, Kind::Fixed, false),
-    row("session_authorization", "postgres", Kind::Free, true),
+    row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
+    row(ROLE, "none", Kind::Fixed, false),
     row("standard_conforming_strings", "on", Kind::OneOf(&["on"]), true),
     row("TimeZone", "UTC", Kind::TimeZone, true),
     row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
@@ -114,6 +116,10 @@ const ROWS: &[Row] = &[
     row(COMPUTE_BY, "rows", Kind::OneOf(&["rows", "columns"]), false),
 ];
 
+/// The settings that show an [`Identity`]. Only [`Settings::assume`] changes them.
+pub(super) const ROLE: &str = "role";
+pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
+const IS_SUPERUSER: &str = "is_superuser";
 /// Where names without a schema are looked for.
 pub(super) const SEARCH_PATH: &str = "search_path";
 /// What texts are split into words by where no configuration is named.
@@ -137,6 +143,24 @@ pub struct Settings {
     pub format: FormatSettings,
     /// The names of the search path.
     path: Arc<[String]>,
+    row_security: bool,
+    /// The functions that run with settings or a user of their own, the innermost last.
+    frames: Vec<Frame>,
+}
+
+/// The oids behind SET SESSION AUTHORIZATION and SET ROLE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub session_user: u32,
+    pub role: Option<u32>,
+}
+
+#[derive(Clone, Debug)]
+struct Frame {
+    /// Oid and name of the current user inside.
+    user: Option<(u32, String)>,
+    /// Names of the frame's settings, and their values outside.
+    outer: Vec<(String, String)>,
 }
 
 /// Values, by their place in [`ROWS`], and those of settings that only the client knows: `app.user`.
@@ -144,6 +168,7 @@ pub struct Settings {
 struct Held {
     rows: Vec<String>,
     own: BTreeMap<String, String>,
+    identity: Identity,
 }
 
 /// The values of all settings at one time.
@@ -153,6 +178,13 @@ pub struct Values(Arc<Held>);
 impl Values {
     /// Takes one value over from `settings`.
     pub fn take_over(&mut self, name: &str, settings: &Settings) {
+        if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
+            Arc::make_mut(&mut self.0).identity = settings.identity();
+            self.take_over(ROLE, settings);
+        } else if name.eq_ignore_ascii_case(ROLE) {
+            Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
+            self.take_over(IS_SUPERUSER, settings);
+        }
         let held = Arc::make_mut(&mut self.0);
         match place(name) {
             Ok(Place::Row(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
@@ -220,30 +252,74 @@ fn unrecognized(name: &str) -> SqlError {
 impl Default for Settings {
     fn default() -> Self {
         let rows = ROWS.iter().map(|row| row.default.to_owned()).collect();
-        let values = Arc::new(Held { rows, own: BTreeMap::new() });
+        let values = Arc::new(Held {
+            rows,
+            own: BTreeMap::new(),
+            identity: Identity { session_user: POSTGRES_OID, role: None },
+        });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
         let (start, format) = (Arc::clone(&values), FormatSettings::default());
-        Settings { values, start, format, path }
+        Settings { values, start, format, path, row_security: true, frames: Vec::new() }
     }
 }
 
 impl Settings {
-    /// A session's first settings: the defaults, then what the startup packet says, its `options` first. An unknown name there is an
-    /// error.
-    pub fn new(user: &str, startup: &[(String, String)]) -> SqlResult<Self> {
-        let mut settings = Settings::default();
-        settings.put("session_authorization", user.to_owned());
-        let (options, named): (Vec<_>, Vec<_>) = startup.iter().partition(|(name, _)| name == "options");
-        for (_, options) in options {
-            for (name, value) in start_options::settings(options)? {
-                settings.set(&name, &value)?;
-            }
+    /// The present values are the session's first values, which RESET returns to.
+    pub(super) fn begin(&mut self) {
+        self.start = Arc::clone(&self.values);
+    }
+    pub(super) fn identity(&self) -> Identity {
+        self.values.identity
+    }
+    pub(super) fn first_identity(&self) -> Identity {
+        self.start.identity
+    }
+    /// Oid and name of the owner of the innermost SECURITY DEFINER function that runs.
+    pub(super) fn definer(&self) -> Option<&(u32, String)> {
+        self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
+    }
+    pub(super) fn actor(&self) -> Actor {
+        let Identity { session_user, role } = self.identity();
+        let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        Actor { user, session_user, row_security: self.row_security }
+    }
+    /// Takes an identity that the caller has checked; the changes to report.
+    pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).identity = identity;
+        let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
+        let shown = [
+            (SESSION_AUTHORIZATION, roles.name_of(identity.session_user)),
+            (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
+            (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
+        ];
+        shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
+    }
+    /// How many frames there are.
+    pub(super) fn frames(&self) -> usize {
+        self.frames.len()
+    }
+    /// Begins a frame. After an error the frame is there too, and has to be left.
+    pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
+        let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
+        let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
+        self.frames.push(Frame { user, outer: outer.collect() });
+        self.name_users();
+        settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
+    }
+    /// Ends all frames but the first `depth`.
+    pub(super) fn leave_frames(&mut self, depth: usize) {
+        while self.frames.len() > depth
+            && let Some(frame) = self.frames.pop()
+        {
+            // Only a setting that the frame could not change either is refused here.
+            frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
+            self.name_users();
         }
-        for (name, value) in named {
-            settings.set(name, value)?;
-        }
-        settings.start = Arc::clone(&settings.values);
-        Ok(settings)
+    }
+    fn name_users(&mut self) {
+        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
+        let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        self.format.user = pg::User { current: current.into(), session: session.into(), authority: None };
     }
     /// All that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
@@ -331,9 +407,10 @@ impl Settings {
             }
         }
     }
-    /// RESET ALL: the changes to report.
+    /// RESET ALL, which keeps the identity: the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
-        let start = Values(Arc::clone(&self.start));
+        let mut start = Values(Arc::clone(&self.start));
+        start.take_over(SESSION_AUTHORIZATION, self);
         self.restore(&start)
     }
     /// All values, to come back to with [`Settings::restore`].
@@ -346,6 +423,7 @@ impl Settings {
             return Vec::new();
         }
         let held = Arc::make_mut(&mut self.values);
+        held.identity = values.0.identity;
         for (name, value) in &mut held.own {
             let default = idle_settings::find(name).map(|idle| idle.default);
             let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
@@ -391,13 +469,10 @@ impl Settings {
         self.show(COMPUTE_BY).is_ok_and(|value| value == "columns")
     }
 
-    /// Functions of extensions read what was said for them.
+    /// Functions read the settings of clients and extensions without the session.
     fn tell_extensions(&mut self) {
-        let is_read = |name: &String| pg::extensions::default_setting(name).is_some();
-        let said = self.values.own.iter().filter(|(name, _)| is_read(name));
-        let said: BTreeMap<String, String> = said.map(|(name, value)| (name.clone(), value.clone())).collect();
-        if said != *self.format.extensions {
-            self.format.extensions = Arc::new(said);
+        if self.values.own != *self.format.extensions {
+            self.format.extensions = Arc::new(self.values.own.clone());
         }
     }
 
@@ -406,10 +481,12 @@ impl Settings {
             return None;
         }
         Arc::make_mut(&mut self.values).rows[at] = value;
-        let value = &self.values.rows[at];
+        let value = &self.values.rows[at].clone();
         match ROWS[at].name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.path = oids::split_list(value).into(),
+            ROLE | SESSION_AUTHORIZATION => self.name_users(),
+            "row_security" => self.row_security = value == "on",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
@@ -555,9 +632,18 @@ fn duration(value: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
+    fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
+        let mut settings = Settings::default();
+        for (name, value) in crate::session::start_options::all(startup)? {
+            settings.set(&name, &value)?;
+        }
+        settings.begin();
+        Ok(settings)
+    }
+
     #[test]
     fn values_are_checked_and_reported() {
-        let mut settings = Settings::new("me", &[("TimeZone".into(), "europe/vienna".into())]).unwrap();
+        let mut settings = started(&[("TimeZone".into(), "europe/vienna".into())]).unwrap();
         assert_eq!(settings.show("timezone").unwrap(), "Europe/Vienna");
         assert_eq!(settings.set("application_name", "x").unwrap(), Some(("application_name".into(), "x".into())));
         assert_eq!(settings.set("client_encoding", "utf-8").unwrap(), None);
@@ -575,11 +661,11 @@ mod tests {
     fn clients_begin_as_they_do_with_postgresql() {
         let startup =
             [("client_encoding", "'utf-8'"), ("options", "-csearch_path=\"a\",public -c geqo=off"), ("geqo", "on")];
-        let settings = Settings::new("me", &startup.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        let settings = started(&startup.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
         assert_eq!(settings.show("client_encoding").unwrap(), "UTF8");
         assert_eq!(settings.show("search_path").unwrap(), "\"a\",public");
         assert_eq!(settings.show("geqo").unwrap(), "on", "what is named by itself counts more than options");
-        let wrong = |options: &str| Settings::new("me", &[("options".into(), options.into())]).unwrap_err().sqlstate;
+        let wrong = |options: &str| started(&[("options".into(), options.into())]).unwrap_err().sqlstate;
         assert_eq!(wrong("-c nonsense=1"), SqlState::UNDEFINED_OBJECT);
         assert_eq!(wrong("-c search_path=\""), SqlState::INVALID_PARAMETER_VALUE);
     }

@@ -2,8 +2,15 @@
 
 use crate::error::{SqlError, SqlResult, SqlState};
 
+/// The settings of a startup packet in the order in which they apply: those of `options` first.
+pub(super) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, String)>> {
+    let (options, named): (Vec<_>, Vec<_>) = parameters.iter().cloned().partition(|(name, _)| name == "options");
+    let options = options.iter().map(|(_, options)| settings(options)).collect::<SqlResult<Vec<_>>>()?;
+    Ok(options.into_iter().flatten().chain(named).collect())
+}
+
 /// The settings that it names, in their order. 0A000 for a switch that is no setting, 42601 for one that is none at all.
-pub(super) fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
+fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
     let mut words = words(options).into_iter();
     let mut settings = Vec::new();
     while let Some(word) = words.next() {

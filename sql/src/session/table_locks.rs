@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::Lock;
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
-    catalog::{CatalogSnapshot, Entered, Table},
+    catalog::{CatalogSnapshot, Entered, Table, acl},
     dml::locking,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
@@ -43,6 +43,12 @@ impl Session {
             let held = self.catalog.held();
             guarded(self, held).await?;
             let table = Arc::clone(self.snapshot().resolve(name.schema.as_deref(), &name.name)?);
+            let any = match mode {
+                Mode::AccessShare => acl::SELECT,
+                Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+                _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+            };
+            self.snapshot().check_columns(&table, &[], any)?;
             if !self.is_own(table.id) {
                 self.lock_id((table.id, &table.name), mode, ask).await?;
             }

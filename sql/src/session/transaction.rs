@@ -263,7 +263,9 @@ impl Session {
 
     /// Commits the open transaction; without one nothing happens. Whatever the result, it has ended. After a lost answer it is 40003.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
-        let committed = self.commit_said().await;
+        // The end of the transaction may bring back a role that sees more.
+        let catalog = self.snapshot();
+        let committed = self.commit_said().await.map_err(|error| catalog.redacted(error));
         self.backend.advisory.freed().await;
         self.transaction.tables.left().await;
         committed

@@ -206,9 +206,6 @@ fn option(parser: &mut Parser<'_>, action: Action, options: &mut SequenceOptions
         set(&mut options.owner, owner)?;
     } else if action == Action::Alter && words(parser, &["rename", "to"]) {
         set(&mut options.rename, folded(&parser.parse_identifier()?))?;
-    } else if action == Action::Alter && words(parser, &["owner", "to"]) {
-        // One user owns all.
-        parser.parse_identifier()?;
     } else {
         return Ok(false);
     }

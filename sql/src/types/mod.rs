@@ -506,6 +506,8 @@ pub struct FormatSettings {
     pub text_search: &'static str,
     /// Settings of extensions that were set, by their names.
     pub extensions: Arc<BTreeMap<String, String>>,
+    /// The names of the session's roles, for defaults and checks. It has no authority.
+    pub user: pg::User,
     /// When the transaction began, for what `'now'` means; 0 where that is not known.
     pub now_us: i64,
 }
@@ -520,6 +522,7 @@ impl Default for FormatSettings {
             interval_style: pg::IntervalStyle::Postgres,
             text_search: pg::languages::DEFAULT,
             extensions: Arc::default(),
+            user: pg::User::default(),
             now_us: 0,
         }
     }

@@ -22,6 +22,7 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
         bytea_escape: settings.bytea_escape,
         text_search: settings.text_search,
         extensions: Arc::clone(&settings.extensions),
+        user: settings.user.clone(),
         transaction_start: now,
         statement_start: now,
         ..pg::Facts::default()

@@ -20,6 +20,7 @@ use super::{
     next_value, planned, refused,
 };
 use crate::{
+    access::SequenceUse,
     error::SqlResult,
     types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
@@ -263,6 +264,8 @@ impl Binder<'_> {
         let named = oid.and_then(|oid| self.context.statement.names().relation(oid));
         let (schema, name) = named.ok_or_else(|| refused("nextval of a sequence that is computed"))?;
         let sequence = self.context.catalog.resolve_sequence(Some(schema), name)?.clone();
+        let written = self.context.statement.write().and_then(|write| pg::oids::id_of(write.table));
+        self.context.catalog.check_sequence(&sequence, SequenceUse::Next(written.as_slice()))?;
         Ok(Held { expr: next_value::call(sequence), form: PgType::Int8.plain() })
     }
 

@@ -10,7 +10,7 @@ use datafusion::{
 };
 use pg::{
     Value,
-    tree::{ExprKind, FromItem, JoinKind, Query, Relation},
+    tree::{ExprKind, FromItem, Gate, JoinKind, Query, Relation},
 };
 
 use super::{
@@ -22,7 +22,7 @@ use crate::{
     catalog::{ColumnDescriptor, Table},
     error::{SqlError, SqlResult},
     query::{engine, scan::RegionTable},
-    types::ColumnType,
+    types::{ColumnType, PgType},
 };
 
 impl Binder<'_> {
@@ -73,6 +73,11 @@ impl Binder<'_> {
             FromItem::Join(join) => join,
         };
         let left = self.item(query, &join.left)?;
+        if let (Some((at, gate)), Some(policies)) = (Gate::of(&join.right, &query.relations), &join.on) {
+            self.level().relations[at] = vec![Held { expr: lit(false), form: PgType::Bool.plain() }];
+            let visible = left.filter(self.condition(policies)?).map_err(planned)?;
+            return if gate == Gate::Barrier { barrier(visible) } else { Ok(visible) };
+        }
         let right = self.item(query, &join.right)?.build().map_err(planned)?;
         let kind = match join.kind {
             JoinKind::Inner => JoinType::Inner,
@@ -131,7 +136,9 @@ impl Binder<'_> {
         if let Some(subquery) = &relation.subquery {
             let source = self.query_in_from(subquery)?;
             // The same type may be held in another way than the columns' other uses want.
-            return Ok((LogicalPlanBuilder::from(source.plan), source.columns));
+            let plan = LogicalPlanBuilder::from(source.plan);
+            let hides = self.context.statement.names().view_has_option(relation.oid, "security_barrier");
+            return Ok((if hides { barrier(plan)? } else { plan }, source.columns));
         }
         if let Some(rows) = &relation.values {
             return self.values(relation, rows);
@@ -212,6 +219,11 @@ impl Binder<'_> {
         let held = names.iter().zip(forms).map(|(name, form)| Held { expr: column(name), form: *form }).collect();
         self.projected(scan, held)
     }
+}
+
+/// No condition from above is tested inside of `plan`: DataFusion moves none below a limit. No table reaches this limit.
+fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+    plan.limit(0, Some(1 << 60)).map_err(planned)
 }
 
 /// The columns of a table among all those of one that has its rows.

@@ -39,10 +39,7 @@ const KNOWN: [&str; 20] = [
 ];
 
 /// There is nothing that would be a row of theirs.
-const EMPTY: [&str; 42] = [
-    "pg_auth_members",
-    "pg_db_role_setting",
-    "pg_default_acl",
+const EMPTY: [&str; 38] = [
     "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
@@ -51,7 +48,6 @@ const EMPTY: [&str; 42] = [
     "pg_largeobject",
     "pg_largeobject_metadata",
     "pg_parameter_acl",
-    "pg_policy",
     "pg_prepared_xacts",
     "pg_publication",
     "pg_publication_namespace",

@@ -7,6 +7,7 @@ use pg::{ObjectKind, Shown, ShownIndex};
 use super::{
     PG_CATALOG,
     columns::FORMS,
+    inquiry,
     made::{self, Description},
     oids,
 };
@@ -38,10 +39,9 @@ pub struct Names(Arc<CatalogSnapshot>);
 /// What a function gives for arguments of which none is NULL.
 type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
 
-/// All of them. There is one user so far, who may do everything.
+/// All of them. Those about privileges are in [`inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
     ("col_description", |names, a| Ok(names.comment(&a[0], a[1].as_i64().unwrap_or(0), None))),
-    ("has_*", |_, _| Ok(Datum::Bool(true))),
     ("obj_description", |names, a| Ok(names.comment(&a[0], 0, a.get(1)))),
     ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_column_is_updatable", |names, a| Ok(Datum::Bool(names.table_of(&a[0]).is_some()))),
@@ -81,8 +81,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_triggerdef", |names, a| shown(&names.0, Shown::Trigger, a)),
     ("pg_get_userbyid", |names, a| {
-        let role = names.0.roles().all.iter().find(|role| number(&a[0]) == Some(role.oid));
-        Ok(Datum::text(role.map_or_else(|| user_name(&a[0]), |role| role.name.clone())))
+        let oid = number(&a[0]).unwrap_or(0);
+        Ok(Datum::text(
+            names.0.roles().by_oid(oid).map_or_else(|| format!("unknown (OID={oid})"), |role| role.name.clone()),
+        ))
     }),
     ("pg_get_viewdef", |names, a| match &a[0] {
         Datum::Text(name) => {
@@ -91,8 +93,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
         }
         _ => shown(&names.0, Shown::View, a),
     }),
-    // Nobody is in PUBLIC.
-    ("pg_has_role", |_, a| Ok(Datum::Bool(number(&a[0]) != Some(0)))),
     // Regions know their sizes, the catalog does not: unknown.
     ("pg_indexes_size", |_, _| Ok(Datum::Null)),
     ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
@@ -132,7 +132,9 @@ pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) ->
         return None;
     }
     let is = |known: &str| known.strip_suffix('*').map_or(known == name, |begin| name.starts_with(begin));
-    let (_, body) = FUNCTIONS.iter().find(|(known, _)| is(known))?;
+    let Some((_, body)) = FUNCTIONS.iter().find(|(known, _)| is(known)) else {
+        return inquiry::call(name, snapshot, arguments);
+    };
     Some(if arguments.iter().any(Datum::is_null) { Ok(Datum::Null) } else { body(&names, arguments) })
 }
 
@@ -140,14 +142,6 @@ fn text(datum: &Datum) -> &str {
     match datum {
         Datum::Text(text) => text.as_str(),
         _ => "",
-    }
-}
-
-fn user_name(oid: &Datum) -> String {
-    match number(oid) {
-        Some(oids::OWNER) => "postgres".to_owned(),
-        Some(oids::DATABASE_OWNER) => "pg_database_owner".to_owned(),
-        other => format!("unknown (OID={})", other.unwrap_or(0)),
     }
 }
 

@@ -7,7 +7,7 @@ use pg::{ObjectKind, Value};
 use super::{
     PG_CATALOG, builtin,
     objects::{PG_NAMESPACE_OID, PUBLIC_COMMENT},
-    oids,
+    oids, privileges,
     table::SystemTable,
 };
 use crate::{
@@ -147,7 +147,9 @@ pub fn descriptions(snapshot: &CatalogSnapshot) -> Vec<Description> {
         |object: &Object| known(oids::view(object.id), PG_EXTENSION, object.others.first().map_or("", String::as_str));
     let installed: Vec<Description> =
         extension::installed(snapshot).map(of_extension).filter(|said| !said.text.is_empty()).collect();
-    let others = others.into_iter().chain(installed);
+    let of_policies = privileges::policies(snapshot)
+        .filter_map(|(_, policy)| Some(known(oids::of(policy.id), privileges::PG_POLICY, policy.comment.as_ref()?)));
+    let others = others.into_iter().chain(installed).chain(of_policies);
     let says = |object: &Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
     if !snapshot.objects().any(says) {
         return std::iter::once(public).chain(others).collect();

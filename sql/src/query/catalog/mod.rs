@@ -1,19 +1,21 @@
 //! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
 //!
 //! Their columns are those of `pg::relations`; the rows are made when a statement that reads them runs, from its own snapshot. What FlareDB
-//! lacks (policies, publications, …) is an empty table, so that the questions of psql and drivers have an answer. Views are PostgreSQL's own
+//! lacks (publications, …) is an empty table, so that the questions of psql and drivers have an answer. Views are PostgreSQL's own
 //! queries over these tables (the crate `pg`), except those over functions of a server: `cluster` and `session::tables` have rows of some.
 
 pub mod builtin;
 pub mod columns;
 pub mod families;
 pub mod functions;
+pub mod inquiry;
 pub mod kept;
 pub mod made;
 pub mod narrow;
 pub mod objects;
 pub mod oids;
 pub mod opclasses;
+pub mod privileges;
 pub mod relations;
 pub mod roles;
 pub mod sequences;
@@ -25,7 +27,7 @@ use pg::SystemColumns;
 use table::SystemTable;
 
 use crate::{
-    catalog::{CatalogSnapshot, Table},
+    catalog::CatalogSnapshot,
     error::{SqlError, SqlResult},
     query::cluster,
 };
@@ -43,8 +45,7 @@ pub async fn table(
 ) -> SqlResult<Arc<SystemTable>> {
     let (schema, name) = (wanted.schema.as_str(), wanted.name.as_str());
     if let Some(view) = cluster::View::named(schema, name) {
-        let tables: Vec<Table> = snapshot.tables().cloned().collect();
-        return Ok(Arc::new(cluster::fetch(view, client, &tables).await?));
+        return Ok(Arc::new(cluster::fetch(view, client, snapshot).await?));
     }
     let table = kept::table(snapshot, name, || system_table(snapshot, schema, name));
     table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))
@@ -55,11 +56,14 @@ fn system_table(snapshot: &CatalogSnapshot, schema: &str, name: &str) -> Option<
     if schema != PG_CATALOG {
         return None;
     }
-    relations::build(snapshot, name)
+    let mut table = relations::build(snapshot, name)
         .or_else(|| columns::build(snapshot, name))
         .or_else(|| objects::build(snapshot, name))
         .or_else(|| roles::build(snapshot, name))
         .or_else(|| sequences::build(snapshot, name))
         .or_else(|| families::build(snapshot, name))
-        .or_else(|| builtin::build(snapshot, name))
+        .or_else(|| privileges::build(snapshot, name))
+        .or_else(|| builtin::build(snapshot, name))?;
+    privileges::fill(snapshot, name, &mut table);
+    Some(table)
 }

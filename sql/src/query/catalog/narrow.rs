@@ -109,6 +109,7 @@ impl<'a> Places<'a> {
                     Value::Array(array) => keys(array.values.iter().flatten())?,
                     value => keys(std::iter::once(value))?,
                 },
+                Source::Computed(_) => return None,
                 Source::Column { scan, column } => {
                     let (table, rows) = (places[*scan]?, done[*scan].as_ref()?);
                     let (column, all) = (self.column(table, *column)?, self.tables[table].1.rows());

@@ -6,7 +6,10 @@ use super::{
     PG_CATALOG, made, oids,
     table::{SystemTable, int4, oid, text, truth},
 };
-use crate::{catalog::CatalogSnapshot, ddl::extension};
+use crate::{
+    catalog::{CatalogSnapshot, role::DATABASE_OWNER},
+    ddl::extension,
+};
 
 /// Of the schema `public`, in every new database.
 pub const PUBLIC_COMMENT: &str = "standard public schema";
@@ -38,7 +41,7 @@ fn pg_namespace(snapshot: &CatalogSnapshot) -> SystemTable {
             continue;
         }
         let (owner, privileges) = match id {
-            oids::PUBLIC_NAMESPACE => (oids::DATABASE_OWNER, PUBLIC_PRIVILEGES),
+            oids::PUBLIC_NAMESPACE => (DATABASE_OWNER, PUBLIC_PRIVILEGES),
             _ => (oids::OWNER, SYSTEM_PRIVILEGES),
         };
         rows.push(&[("oid", oid(id)), ("nspname", text(name)), ("nspowner", oid(owner)), ("nspacl", text(privileges))]);

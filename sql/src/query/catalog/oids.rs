@@ -22,8 +22,6 @@ pub const INFORMATION_NAMESPACE: u32 = pg::oids::INFORMATION_SCHEMA;
 pub const TOAST_NAMESPACE: u32 = 99;
 /// The bootstrap superuser.
 pub const OWNER: u32 = 10;
-/// The role that owns the schema `public`: whoever owns the database is in it.
-pub const DATABASE_OWNER: u32 = 6171;
 /// The access method of tables.
 pub const HEAP: u32 = 2;
 /// The access method of indexes.
@@ -164,6 +162,13 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
         index.or_else(|| (table.primary_key.as_deref() == Some(name)).then(|| primary_index(table)))
     };
     snapshot.tables().find_map(index).ok_or_else(|| SqlError::undefined_table(text))
+}
+
+/// Schema and name in the text of a relation's name.
+pub fn relation_name(text: &str) -> pg::TableName {
+    let mut parts = split_name(text);
+    let name = parts.pop().unwrap_or_default();
+    (parts.pop(), name)
 }
 
 /// Splits `a."B c".d` at its dots; unquoted parts are folded.

@@ -67,6 +67,11 @@ impl SystemTable {
         &self.rows
     }
 
+    /// Its rows, to be changed.
+    pub fn rows_mut(&mut self) -> &mut [Vec<Value>] {
+        &mut self.rows
+    }
+
     /// The place of a column.
     pub fn place(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|(known, _)| *known == column)

@@ -12,7 +12,7 @@ use super::{
     sessions::{self, Owners},
 };
 use crate::{
-    catalog::Table,
+    catalog::{CatalogSnapshot, Table},
     error::SqlError,
     query::{
         catalog::{
@@ -36,7 +36,8 @@ fn optional(value: Option<u64>) -> Datum {
 }
 
 /// The rows of a view, now.
-pub async fn fetch(view: View, client: &kv::Client, tables: &[Table]) -> Result<SystemTable, SqlError> {
+pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
+    let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
     let pd = &**client.pd();
     let mut rows = match view {
         View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
@@ -69,7 +70,7 @@ pub async fn fetch(view: View, client: &kv::Client, tables: &[Table]) -> Result<
                     uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used));
                 }
                 View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
-                _ => sessions::activity(&mut rows, &sessions, &locks),
+                _ => sessions::activity(&mut rows, catalog, &sessions, &locks),
             }
         }
     }

@@ -12,6 +12,7 @@ use proto::{
 
 use super::rows::number;
 use crate::{
+    catalog::{CatalogSnapshot, role::READ_ALL_STATS},
     query::catalog::{
         oids,
         table::{ColumnSpec, SystemTable, int4, text},
@@ -73,9 +74,10 @@ fn query(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
 
-/// The rows of `pg_stat_activity`.
+/// The rows of `pg_stat_activity`. Without `pg_read_all_stats` a user sees only who the sessions of other roles are.
 pub(super) fn activity(
     rows: &mut SystemTable,
+    catalog: &CatalogSnapshot,
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
 ) {
@@ -87,13 +89,16 @@ pub(super) fn activity(
             () => None,
         };
         let client: Option<SocketAddr> = session.client_address.parse().ok();
-        rows.push(&[
+        let role = catalog.roles().named(&session.user).map(|role| role.oid);
+        let public = [
             ("datid", Datum::Oid(oids::database(session.database_id))),
             ("datname", text(&session.database)),
             ("pid", int4(session.pid as i32)),
-            ("usesysid", Datum::Oid(oids::OWNER)),
+            ("usesysid", role.map_or(Datum::Null, Datum::Oid)),
             ("usename", text(&session.user)),
             ("application_name", text(&session.application_name)),
+        ];
+        let private = [
             ("client_addr", client.map_or(Datum::Null, |client| text(client.ip().to_string()))),
             ("client_port", client.map_or(Datum::Null, |client| int4(client.port().into()))),
             ("backend_start", time(session.started_us)),
@@ -105,7 +110,10 @@ pub(super) fn activity(
             ("state", state(session)),
             ("query", query(session)),
             ("backend_type", text("client backend")),
-        ]);
+        ];
+        let sees = role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role));
+        let hidden = [("query", text("<insufficient privilege>"))];
+        rows.push(&[&public[..], if sees { &private } else { &hidden }].concat());
     }
 }
 

@@ -8,7 +8,7 @@ use proto::wire::SignalRequest;
 
 use super::OwnStatement;
 use crate::{
-    ddl::database,
+    ddl::{authorize, database},
     error::{SqlError, SqlResult, SqlState},
     session::{Session, command::SchemaStatement, portal::Running},
 };
@@ -30,6 +30,8 @@ impl OwnStatement for DatabaseStatement {
                 let message = format!("{tag} cannot run inside a transaction block");
                 return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
+            // Before any session is ended.
+            authorize::database(&session.snapshot(), self)?;
             match self {
                 DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
@@ -50,7 +52,9 @@ impl Session {
         loop {
             let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
             let others = sessions.filter(|session| session.database_id == database.id && session.pid != own);
-            let others: Vec<u32> = others.map(|session| session.pid).collect();
+            let others: Vec<_> = others.collect();
+            others.iter().filter(|_| force).try_for_each(|session| self.check_signal(&session.user, true))?;
+            let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
             if others.is_empty() {
                 return Ok(());
             }

@@ -8,6 +8,7 @@ use pg::Shown;
 
 use super::OwnStatement;
 use crate::{
+    access::Securable,
     ddl::materialized::{self, Change},
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
@@ -97,12 +98,20 @@ impl Session {
         let query = query.as_str().trim_end_matches(';');
         let change = Change::Open { name, anew: !concurrently };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
-        if concurrently {
-            self.fill(format!("DELETE FROM {shown}"), (&[], &[])).await?;
-        }
-        if with_data {
-            self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await?;
-        }
+        // The query runs as the view's owner, whoever asks for the refresh.
+        let depth = self.enter_frame(&[], Some(snapshot.protection(&Securable::table(&table)).owner))?;
+        let filled = async {
+            if concurrently {
+                self.fill(format!("DELETE FROM {shown}"), (&[], &[])).await?;
+            }
+            if with_data {
+                self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await?;
+            }
+            SqlResult::Ok(())
+        };
+        let filled = filled.await;
+        self.leave_frames(depth);
+        filled?;
         let change = Change::Close { name: &shown, query: None, populated: with_data };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         Ok(())

@@ -1,5 +1,6 @@
 //! Statements that the session runs by itself, without a plan. A new one is a file here, and a line of [`READERS`].
 
+mod access;
 mod database;
 mod maintenance;
 mod materialized;
@@ -7,8 +8,9 @@ mod materialized;
 use std::{fmt, sync::Arc};
 
 use futures::future::BoxFuture;
+use pg::settings::{Assignment, SetRole};
 
-use super::{Session, command::SchemaStatement, portal::Running};
+use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
 use crate::{
     error::{SqlError, SqlResult},
     statement::{
@@ -34,7 +36,9 @@ pub(super) enum Read {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
 /// By the words that they may begin with.
-const READERS: [(&[&str], Reader); 7] = [
+const READERS: [(&[&str], Reader); 9] = [
+    (&["GRANT", "REVOKE", "REASSIGN", "CREATE", "ALTER", "DROP", "COMMENT"], access::read),
+    (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
     (&["CREATE", "REFRESH", "ALTER", "DROP"], |sql, _| Ok(statement::materialized::parse(sql)?.map(shared))),
     (&["SET"], |sql, body| Ok(constraints::parse(sql, body)?.map(shared))),
@@ -43,7 +47,7 @@ const READERS: [(&[&str], Reader); 7] = [
         true => Ok(pg::DatabaseStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
         false => Ok(None),
     }),
-    (&["CREATE", "ALTER", "DROP"], |sql, body| match pg::RoleStatement::is_begun_by(body) {
+    (&["CREATE", "ALTER", "DROP", "GRANT", "REVOKE"], |sql, body| match pg::RoleStatement::is_begun_by(body) {
         true => Ok(pg::RoleStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
         false => Ok(None),
     }),
@@ -87,12 +91,31 @@ impl OwnStatement for SplitStatement {
 
 impl OwnStatement for pg::RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
-        Box::pin(session.schema_change(SchemaStatement::Role(self), single))
+        Box::pin(async move {
+            // A role is checked when a session begins: it depends on the role that logs in.
+            if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
+                && name != ROLE
+            {
+                session.settings.clone().set(name, value)?;
+            }
+            session.schema_change(SchemaStatement::Role(self), single).await
+        })
     }
 }
 
 impl OwnStatement for pg::AlterFamily {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(session.schema_change(SchemaStatement::Family(self), single))
+    }
+}
+
+impl OwnStatement for SetRole {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            if !self.local || session.admits_local(single)? {
+                session.assign(&self.setting, self.role.as_deref(), self.local)?;
+            }
+            Ok(Running::done(self.tag))
+        })
     }
 }

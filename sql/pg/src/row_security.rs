@@ -1,0 +1,438 @@
+//! Row security (manual, 5.8): policies become parts of the analysed statement.
+//!
+//! ```text
+//!   FROM t WHERE f(t.a)     →     FROM t JOIN (VALUES (false)) AS gate (x) ON policies WHERE f(t.a) OR gate.x
+//! ```
+//!
+//! The gate is a relation of one row. The table stays in its place, so row locks, system columns and key ranges work unchanged.
+//!
+//! A condition that is not leakproof must never see a hidden row. Such a condition also reads the gate's column, so the row engine tests it
+//! after the policies. The gate is then a barrier, and the binder moves no condition below a barrier.
+//!
+//! Checks of written rows are unread WITH queries of their write, named by [`RowCheck`]. Every pass over the statement finds their tables there.
+
+use rupg_analyze::{
+    BoolOp, Column, Cte, Expr, ExprKind, FromItem, Join, JoinKind, Params, PermInfo, Query, Relation, Target, Var,
+    Write, WriteKind,
+};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid::BOOL};
+
+use crate::{
+    Names,
+    authority::{Authority, Policy},
+    here::Here,
+    oids::{INFORMATION_SCHEMA_NAME, id_of, object_of, oid_of_relation},
+    parsed::{parse, qualified},
+    privileges,
+    statement::RowCheck,
+    tree::{self, Gate},
+    walk::{clauses_mut, visit, visit_mut},
+};
+
+/// A command, as `pg_policy.polcmd` and as the bit of its privilege.
+#[derive(Clone, Copy)]
+struct Command(u8, u32);
+
+const INSERT: Command = Command(b'a', 1);
+const SELECT: Command = Command(b'r', 2);
+const UPDATE: Command = Command(b'w', 4);
+const DELETE: Command = Command(b'd', 8);
+
+/// The condition of a policy that is wanted.
+#[derive(Clone, Copy, PartialEq)]
+enum Clause {
+    Using,
+    /// WITH CHECK, or USING where the policy has no WITH CHECK.
+    Check,
+}
+
+/// Conditions that must all be true. The condition of a restrictive policy comes with the policy's name.
+type Conditions = Vec<(Option<String>, Expr)>;
+
+/// The meaning of a query's own relations.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// The relations are read.
+    Read,
+    /// Relation 0 is the table of this write.
+    Target(&'a Write),
+    /// The rows of the relations are handed in.
+    Given,
+}
+
+/// Adds the policies to a statement. The statement then also needs the privileges of their conditions. 42P17 for a policy that reads itself.
+pub(crate) fn apply(query: &mut Query, here: &Here<'_>, names: &Names, authority: &dyn Authority) -> Result<()> {
+    let mut applies = false;
+    for perm in &query.perms {
+        applies |= authority.policies(perm.relid, privileges::through(perm))?.is_some();
+    }
+    if !applies {
+        return Ok(());
+    }
+    let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
+    let mut rewrite = Rewrite { here, names, authority, perms, funcs, expanding: Vec::new() };
+    rewrite.statement(query, None)?;
+    (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
+    if may_leak(query) {
+        visit_mut(query, &mut raise_barriers);
+    }
+    Ok(())
+}
+
+struct Rewrite<'a> {
+    here: &'a dyn rupg_analyze::Env,
+    names: &'a Names,
+    authority: &'a dyn Authority,
+    perms: Vec<PermInfo>,
+    funcs: Vec<u32>,
+    /// The tables whose policies hold the subquery that is being rewritten.
+    expanding: Vec<u32>,
+}
+
+impl Rewrite<'_> {
+    /// A query or a write. `through` is the view whose owner reads the tables.
+    fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
+        let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
+        let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
+        self.query(query, through, source)?;
+        clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, Source::Given))?;
+        query.ctes.extend(self.checks(&write)?);
+        query.write = Some(write);
+        Ok(())
+    }
+
+    fn query(&mut self, query: &mut Query, through: Option<u32>, source: Source<'_>) -> Result<()> {
+        query.exprs_mut().into_iter().try_for_each(|expr| self.subqueries(expr, through))?;
+        query.ctes.iter_mut().try_for_each(|cte| self.statement(&mut cte.query, through))?;
+        for at in 0..query.relations.len() {
+            let source = if at > 0 && matches!(source, Source::Target(_)) { Source::Read } else { source };
+            let locked = query.row_marks.iter().any(|mark| mark.relation == at);
+            let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
+            let conditions = match (subquery, source) {
+                (Some(view), _) if *oid != 0 => {
+                    self.query(view, self.reader_in(*oid), Source::Read).map(|()| Vec::new())?
+                }
+                (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
+                _ if id_of(*oid).is_none() || cte.is_some() => continue,
+                (None, Source::Given) => continue,
+                (None, Source::Target(write)) => self.of_target(write)?,
+                (None, Source::Read) => self.of_read(*oid, through, locked)?,
+            };
+            if !conditions.is_empty() {
+                add_gate(query, at, conditions)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
+        let mut result = Ok(());
+        expr.each_mut(0, &mut |expr, depth| {
+            if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
+                result = self.query(&mut link.query, through, Source::Read);
+            }
+            depth > 0
+        });
+        result
+    }
+
+    /// The value of `through` for the query of a view.
+    fn reader_in(&self, view: u32) -> Option<u32> {
+        object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
+    }
+
+    fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
+        // A write through a view holds the view's subqueries, and only the privileges still tell their reader.
+        let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
+        let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
+        let wanted: &[_] =
+            if locked { &[(UPDATE, Clause::Using), (SELECT, Clause::Using)] } else { &[(SELECT, Clause::Using)] };
+        self.conditions(table, &readers, wanted)
+    }
+
+    /// The values of `through` for the table of a write, and whether the write reads the table's columns.
+    fn writers(&self, write: &Write) -> (Vec<Option<u32>>, bool) {
+        let bits = match write.kind {
+            WriteKind::Insert => INSERT.1,
+            WriteKind::Update => UPDATE.1,
+            WriteKind::Delete => DELETE.1,
+            WriteKind::Merge => u32::MAX,
+        };
+        let perms = || self.perms.iter().filter(|perm| perm.relid == write.table && perm.required & bits != 0);
+        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::through).collect();
+        if writers.is_empty() {
+            writers.push(None);
+        }
+        (writers, perms().any(|perm| perm.required & SELECT.1 != 0))
+    }
+
+    fn of_target(&mut self, write: &Write) -> Result<Conditions> {
+        let (writers, reads) = self.writers(write);
+        let own = match write.kind {
+            WriteKind::Update => Some(UPDATE),
+            WriteKind::Delete => Some(DELETE),
+            WriteKind::Insert | WriteKind::Merge => None,
+        };
+        let commands = own.into_iter().chain((reads || own.is_none()).then_some(SELECT));
+        self.conditions(write.table, &writers, &commands.map(|command| (command, Clause::Using)).collect::<Vec<_>>())
+    }
+
+    /// The checks of the rows of a write (manual, CREATE POLICY, "Policies Applied by Command Type").
+    fn checks(&mut self, write: &Write) -> Result<Vec<Cte>> {
+        use RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
+        let (writers, reads) = self.writers(write);
+        let merges = write.kind == WriteKind::Merge;
+        let checks: &[RowCheck] = match write.kind {
+            WriteKind::Insert if write.on_conflict.iter().any(|clause| clause.update.is_some()) => {
+                &[Inserted, BeforeUpdate, Updated]
+            }
+            WriteKind::Insert => &[Inserted],
+            WriteKind::Update => &[Updated],
+            WriteKind::Delete => &[],
+            WriteKind::Merge => &[Inserted, BeforeUpdate, Updated, BeforeDelete],
+        };
+        let mut ctes = Vec::new();
+        for check in checks {
+            let own = match check {
+                Inserted => (INSERT, Clause::Check),
+                Updated => (UPDATE, Clause::Check),
+                BeforeUpdate => (UPDATE, Clause::Using),
+                BeforeDelete => (DELETE, Clause::Using),
+            };
+            let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, Clause::Using));
+            let wanted: Vec<_> = [own].into_iter().chain(visible).collect();
+            let (row, clause) = match own.1 {
+                Clause::Check => ("new", ""),
+                Clause::Using => (if merges { "target" } else { "new" }, " (USING expression)"),
+            };
+            let table = self.table_name(write.table);
+            let target = |(policy, expr): (Option<String>, Expr)| {
+                let policy = policy.map_or_else(String::new, |name| format!(" \"{name}\""));
+                let name =
+                    format!("{row} row violates row-level security policy{policy}{clause} for table \"{table}\"");
+                Target { name, expr, origin: None, junk: false }
+            };
+            let targets: Vec<Target> =
+                self.conditions(write.table, &writers, &wanted)?.into_iter().map(target).collect();
+            if !targets.is_empty() {
+                ctes.push(self.check(*check, write.table, targets));
+            }
+        }
+        Ok(ctes)
+    }
+
+    /// A query over given rows of `table`. Each target is a condition, and the target's name is the error message.
+    fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
+        let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
+        let columns = columns.map(|known| Column {
+            name: known.name.clone(),
+            ty: known.ty,
+            typmod: known.typmod,
+            not_null: false,
+        });
+        let relations = vec![Relation { oid: table, ..tree::given(columns.collect()) }];
+        let query = Query { relations, from: vec![FromItem::Relation(0)], targets, ..Query::default() };
+        tree::with_query(check.name(), tree::over_given(query, table), None)
+    }
+
+    fn table_name(&self, table: u32) -> String {
+        self.names.catalog().relation(table).map_or_else(String::new, |relation| relation.name.clone())
+    }
+
+    /// One permissive policy and all restrictive policies must hold, for each reader and command. The conditions read relation 0.
+    fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
+        let mut all = Conditions::new();
+        for through in readers {
+            let Some(policies) = self.authority.policies(table, *through)? else { continue };
+            for (command, clause) in wanted {
+                let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
+                for policy in policies.iter().filter(|policy| [b'*', command.0].contains(&policy.command)) {
+                    let Policy { using, check, .. } = *policy;
+                    let Some(id) = check.filter(|_| *clause == Clause::Check).or(using) else { continue };
+                    let condition = self.condition(id, table, *through)?;
+                    match policy.permissive {
+                        true => permissive.push(condition),
+                        false => restrictive.push((Some(policy.name.clone()), condition)),
+                    }
+                }
+                for condition in [(None, combined(BoolOp::Or, permissive))].into_iter().chain(restrictive) {
+                    if !all.contains(&condition) {
+                        all.push(condition);
+                    }
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// The condition with this object id, with the policies of the tables in its subqueries.
+    fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
+        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;
+        let parsed =
+            parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(gone)?;
+        let mut query = rupg_analyze::analyze(&parsed.node, self.here, &Params::default())?;
+        let mut condition = query.relations.pop().and_then(|view| view.subquery?.filter).ok_or_else(gone)?;
+        // The first two entries are the hidden view and the policy's own table.
+        for mut perm in query.perms.into_iter().skip(2) {
+            if perm.check_as == view.oid {
+                perm.check_as = through.unwrap_or(0);
+            }
+            self.perms.push(perm);
+        }
+        self.funcs.extend(query.funcs);
+        if self.expanding.contains(&table) && tree::has_subquery(&condition) {
+            let message = format!("infinite recursion detected in policy for relation \"{}\"", self.table_name(table));
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        self.expanding.push(table);
+        self.subqueries(&mut condition, through)?;
+        self.expanding.pop();
+        Ok(condition)
+    }
+}
+
+/// AND or OR of any number of conditions.
+fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
+    match parts.len() {
+        0 => Expr::new(ExprKind::Const(Value::Bool(op == BoolOp::And)), BOOL),
+        1 => parts.remove(0),
+        _ => Expr::new(ExprKind::Bool(op, parts), BOOL),
+    }
+}
+
+/// Joins the relation `at` with a new gate.
+fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
+    fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
+        match item {
+            FromItem::Relation(known) => (*known == at).then_some(item),
+            FromItem::Join(join) => find(&mut join.left, at).or_else(|| find(&mut join.right, at)),
+        }
+    }
+    let mut on = combined(BoolOp::And, conditions.into_iter().map(|(_, condition)| condition).collect());
+    on.each_mut(0, &mut |expr, depth| {
+        if let ExprKind::Var(var) = &mut expr.kind
+            && var.levels_up == depth
+        {
+            var.relation = at;
+        }
+        false
+    });
+    let item = query.from.iter_mut().find_map(|item| find(item, at));
+    *item.ok_or_else(|| Error::internal("a table with row security stands outside of FROM"))? =
+        FromItem::Join(Box::new(Join {
+            kind: JoinKind::Inner,
+            left: FromItem::Relation(at),
+            right: FromItem::Relation(query.relations.len()),
+            on: Some(on),
+            using: Vec::new(),
+            plain_using: true,
+            alias: None,
+            using_alias: None,
+            merged: Vec::new(),
+            columns: Vec::new(),
+            aliases: Vec::new(),
+            sources: Vec::new(),
+        }));
+    query.relations.push(Gate::Filter.relation());
+    Ok(())
+}
+
+/// The expression may fail or have a side effect. Even a part without columns counts: its failure tells that a row has reached it.
+fn leaks(expr: &Expr) -> bool {
+    let is_leakproof =
+        |function: &u32| builtin::proc_by_oid(*function).is_some_and(|row| row.leakproof && row.volatile != b'v');
+    let is_silent = match &expr.kind {
+        ExprKind::Var(_) | ExprKind::Const(_) | ExprKind::Param(_) | ExprKind::SqlValue(_) => true,
+        ExprKind::Bool(..) | ExprKind::Relabel(..) | ExprKind::NullTest(..) | ExprKind::BooleanTest(..) => true,
+        ExprKind::Array { multidims, .. } => !multidims,
+        ExprKind::Func(call) => is_leakproof(&call.oid),
+        ExprKind::ScalarArrayOp { func, .. } => is_leakproof(func),
+        _ => false,
+    };
+    !is_silent || expr.children().into_iter().any(leaks)
+}
+
+/// The statement has an expression that leaks and that a planner may move down to a table.
+fn may_leak(statement: &Query) -> bool {
+    fn in_join(item: &FromItem, relations: &[Relation]) -> bool {
+        let FromItem::Join(join) = item else { return false };
+        let is_users = Gate::of(&join.right, relations).is_none();
+        is_users && (join.on.iter().any(leaks) || in_join(&join.left, relations) || in_join(&join.right, relations))
+    }
+    let mut found = false;
+    visit(statement, &mut |query| {
+        found |= query.filter.iter().chain(&query.having).any(leaks);
+        found |= query.from.iter().any(|item| in_join(item, &query.relations));
+        // A condition over a subquery's column becomes a condition over the column's expression.
+        found |= !std::ptr::eq(query, statement) && query.targets.iter().any(|target| leaks(&target.expr));
+    });
+    found
+}
+
+/// A gate of one query.
+struct Gated<'a> {
+    table: usize,
+    gate: usize,
+    /// The policies' conditions; `None` on the nullable side of an outer join.
+    on: Option<&'a mut Expr>,
+}
+
+/// Makes the gates of one query barriers.
+fn raise_barriers(query: &mut Query) {
+    let (mut gates, mut joins) = (Vec::new(), Vec::new());
+    let mut next: Vec<(&mut FromItem, bool)> = query.from.iter_mut().map(|item| (item, false)).collect();
+    while let Some((item, nullable)) = next.pop() {
+        let FromItem::Join(join) = item else { continue };
+        let Join { kind, left, right, on, .. } = &mut **join;
+        if let (FromItem::Relation(table), Some((gate, _))) = (&*left, Gate::of(right, &query.relations)) {
+            query.relations[gate] = Gate::Barrier.relation();
+            gates.push(Gated { table: *table, gate, on: on.as_mut().filter(|_| !nullable) });
+            continue;
+        }
+        on.iter_mut().for_each(|on| conjuncts(on, &mut joins));
+        next.push((left, nullable || !matches!(kind, JoinKind::Inner | JoinKind::Left)));
+        next.push((right, nullable || !matches!(kind, JoinKind::Inner | JoinKind::Right)));
+    }
+    let mut filters = Vec::new();
+    query.filter.iter_mut().for_each(|filter| conjuncts(filter, &mut filters));
+    for Gated { table, gate, on } in gates {
+        // Leakproof conditions are repeated below the barrier, where they can choose a key range.
+        if let Some(on) = on {
+            let is_own = |filter: &&&mut Expr| !leaks(filter) && relations_read(filter) == [table];
+            let own = filters.iter().filter(is_own).map(|filter| Expr::clone(filter));
+            *on = combined(BoolOp::And, own.chain([on.clone()]).collect());
+        }
+        for condition in filters.iter_mut().chain(&mut joins) {
+            if leaks(condition) && relations_read(condition).contains(&table) {
+                let column = Expr::new(ExprKind::Var(Var { relation: gate, attnum: 1, levels_up: 0 }), BOOL);
+                **condition = combined(BoolOp::Or, vec![condition.clone(), column]);
+            }
+        }
+    }
+}
+
+fn conjuncts<'a>(expr: &'a mut Expr, found: &mut Vec<&'a mut Expr>) {
+    if !matches!(expr.kind, ExprKind::Bool(BoolOp::And, _)) {
+        found.push(expr);
+    } else if let ExprKind::Bool(_, parts) = &mut expr.kind {
+        parts.iter_mut().for_each(|part| conjuncts(part, found));
+    }
+}
+
+/// The relations of its own query that an expression reads.
+fn relations_read(expr: &Expr) -> Vec<usize> {
+    let mut read = Vec::new();
+    expr.find(0, &mut |expr, depth| {
+        if let ExprKind::Var(var) = &expr.kind
+            && var.levels_up == depth
+            && !read.contains(&var.relation)
+        {
+            read.push(var.relation);
+        }
+        None::<()>
+    });
+    read
+}

@@ -1,0 +1,57 @@
+//! SET and RESET where sqlparser does not read them: in definitions of roles, databases and functions, and for the session's roles.
+
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, VariableSetKind, VariableSetStmt};
+
+use crate::parsed::{not_yet, parse, quoted};
+
+/// A new value for a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The setting, in lower case. `None`: RESET ALL.
+    pub name: Option<String>,
+    /// The value. `None`: the default.
+    pub value: Option<String>,
+}
+
+impl Assignment {
+    /// 0A000 for FROM CURRENT.
+    pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
+        if set.kind == VariableSetKind::VAR_SET_CURRENT {
+            return Err(not_yet("SET … FROM CURRENT"));
+        }
+        let name = set.name.as_deref().map(str::to_ascii_lowercase);
+        let word = |node: &Node| match if let Node::A_Const(constant) = node { &constant.val } else { &None } {
+            Some(Node::String(schema)) if name.as_deref() == Some("search_path") => Ok(quoted(schema)),
+            Some(Node::String(text) | Node::Float(text)) => Ok(text.to_string()),
+            Some(Node::Integer(number)) => Ok(number.to_string()),
+            _ => Err(not_yet("this form of SET")),
+        };
+        let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
+        Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })
+    }
+}
+
+/// SET ROLE, SET SESSION AUTHORIZATION, and their forms with RESET.
+#[derive(Clone, Debug)]
+pub struct SetRole {
+    /// `role` or `session_authorization`.
+    pub setting: String,
+    /// The role. `None`: the default.
+    pub role: Option<String>,
+    /// SET LOCAL.
+    pub local: bool,
+    /// The command tag.
+    pub tag: &'static str,
+}
+
+impl SetRole {
+    /// Reads one statement; `None` for any other text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let Node::VariableSetStmt(set) = parse(text).ok()?.pop()?.node else { return None };
+        let Assignment { name, value } = Assignment::of(&set).ok()?;
+        let setting = name.filter(|name| name == "role" || name == "session_authorization")?;
+        let tag = if set.kind == VariableSetKind::VAR_RESET { "RESET" } else { "SET" };
+        Some(SetRole { setting, role: value, local: set.is_local, tag })
+    }
+}

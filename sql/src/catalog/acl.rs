@@ -1,0 +1,256 @@
+//! Access control lists (PostgreSQL manual, 5.7). PURE.
+//!
+//! Invariants: a list has one item at most for each grantee and grantor, no item is empty, and each grant option comes with its privilege.
+
+use prost::Message;
+
+use crate::error::{SqlError, SqlResult, SqlState};
+
+/// A set of privileges, one bit each.
+pub type Privileges = u32;
+
+/// `a`
+pub const INSERT: Privileges = 1;
+/// `r`
+pub const SELECT: Privileges = 1 << 1;
+/// `w`
+pub const UPDATE: Privileges = 1 << 2;
+/// `d`
+pub const DELETE: Privileges = 1 << 3;
+/// `D`
+pub const TRUNCATE: Privileges = 1 << 4;
+/// `x`
+pub const REFERENCES: Privileges = 1 << 5;
+/// `t`
+pub const TRIGGER: Privileges = 1 << 6;
+/// `X`
+pub const EXECUTE: Privileges = 1 << 7;
+/// `U`
+pub const USAGE: Privileges = 1 << 8;
+/// `C`
+pub const CREATE: Privileges = 1 << 9;
+/// `T`
+pub const TEMPORARY: Privileges = 1 << 10;
+/// `c`
+pub const CONNECT: Privileges = 1 << 11;
+/// The privileges that a column has.
+pub const OF_COLUMNS: Privileges = INSERT | SELECT | UPDATE | REFERENCES;
+
+/// Names and letters of the privileges, in the order of their bits.
+const NAMES: [&str; 12] = [
+    "INSERT",
+    "SELECT",
+    "UPDATE",
+    "DELETE",
+    "TRUNCATE",
+    "REFERENCES",
+    "TRIGGER",
+    "EXECUTE",
+    "USAGE",
+    "CREATE",
+    "TEMP",
+    "CONNECT",
+];
+const LETTERS: &str = "arwdDxtXUCTc";
+
+/// The grantee that stands for every role.
+pub const PUBLIC: u32 = 0;
+
+/// The privilege of this name, in any case. The obsolete RULE is the empty set.
+pub fn named(name: &str) -> Option<Privileges> {
+    match name.to_ascii_uppercase().as_str() {
+        "TEMPORARY" => Some(TEMPORARY),
+        "RULE" => Some(0),
+        name => NAMES.iter().position(|known| *known == name).map(|at| 1 << at),
+    }
+}
+
+/// The name of the first privilege of a set.
+pub fn name(privileges: Privileges) -> &'static str {
+    NAMES.get(privileges.trailing_zeros() as usize).copied().unwrap_or_default()
+}
+
+/// What one role has granted to another role.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AclItem {
+    /// A role's oid, or [`PUBLIC`].
+    #[prost(uint32, tag = "1")]
+    pub grantee: u32,
+    /// A role's oid.
+    #[prost(uint32, tag = "2")]
+    pub grantor: u32,
+    /// The privileges.
+    #[prost(uint32, tag = "3")]
+    pub privileges: u32,
+    /// The privileges that the grantee may grant to others.
+    #[prost(uint32, tag = "4")]
+    pub options: u32,
+}
+
+impl AclItem {
+    /// The text form of `aclitem`: `ann=r*w/bob`.
+    pub fn shown(&self, name_of: impl Fn(u32) -> String) -> String {
+        let role = |oid| match name_of(oid) {
+            name if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => name,
+            name => format!("\"{}\"", name.replace('"', "\"\"")),
+        };
+        let held = LETTERS.chars().enumerate().filter(|(at, _)| self.privileges >> at & 1 == 1);
+        let letters: String = held
+            .flat_map(|(at, letter)| [Some(letter), (self.options >> at & 1 == 1).then_some('*')])
+            .flatten()
+            .collect();
+        let grantee = if self.grantee == PUBLIC { String::new() } else { role(self.grantee) };
+        format!("{grantee}={letters}/{}", role(self.grantor))
+    }
+}
+
+/// Privileges that some roles hold together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Held {
+    /// The privileges.
+    pub privileges: Privileges,
+    /// The grant options.
+    pub options: Privileges,
+}
+
+/// What a change of a list has to know about the object's roles.
+pub struct Grantors<'a> {
+    /// The object's owner, who always has all grant options.
+    pub owner: u32,
+    /// A role and the roles whose privileges it inherits.
+    pub inherited: &'a dyn Fn(u32) -> Vec<u32>,
+}
+
+/// An access control list. The items stand in the order in which they were granted.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Acl {
+    /// The items.
+    #[prost(message, repeated, tag = "1")]
+    pub items: Vec<AclItem>,
+}
+
+impl Acl {
+    /// A list in which `grantor` has given each grantee its privileges.
+    pub fn of(grantor: u32, granted: &[(u32, Privileges)]) -> Self {
+        let mut acl = Acl::default();
+        granted.iter().for_each(|&(grantee, privileges)| acl.add(AclItem { grantee, grantor, privileges, options: 0 }));
+        acl
+    }
+
+    /// What `roles` and PUBLIC hold on an object of `owner`.
+    pub fn held(&self, roles: &[u32], owner: u32) -> Held {
+        let items = self.items.iter().filter(|item| item.grantee == PUBLIC || roles.contains(&item.grantee));
+        let first = Held { privileges: 0, options: if roles.contains(&owner) { Privileges::MAX } else { 0 } };
+        items.fold(first, |held, item| Held {
+            privileges: held.privileges | item.privileges,
+            options: held.options | item.options,
+        })
+    }
+
+    /// The role is a grantee or a grantor.
+    pub fn mentions(&self, role: u32) -> bool {
+        self.items.iter().any(|item| item.grantee == role || item.grantor == role)
+    }
+
+    fn place(&self, like: &AclItem) -> Option<usize> {
+        self.items.iter().position(|item| (item.grantee, item.grantor) == (like.grantee, like.grantor))
+    }
+
+    /// Adds privileges without any check.
+    pub fn add(&mut self, new: AclItem) {
+        match self.place(&new) {
+            Some(at) => {
+                self.items[at].privileges |= new.privileges;
+                self.items[at].options |= new.options;
+            }
+            None if new.privileges != 0 => self.items.push(new),
+            None => {}
+        }
+    }
+
+    /// GRANT. 0LP01 for a grant option to PUBLIC, and for one that the grantor has only from the grantee.
+    pub fn grant(&mut self, new: AclItem, grantors: &Grantors<'_>) -> SqlResult<()> {
+        let invalid = |message| Err(SqlError::new(SqlState::INVALID_GRANT_OPERATION, message));
+        if new.options != 0 && new.grantee == PUBLIC {
+            return invalid("grant options can only be granted to roles");
+        }
+        if new.options != 0 && new.grantor != grantors.owner {
+            let mut without = self.clone();
+            for item in self.items.iter().filter(|item| item.grantee == new.grantee) {
+                without.revoke(*item, true, grantors)?;
+            }
+            if new.options & !without.held(&(grantors.inherited)(new.grantor), grantors.owner).options != 0 {
+                return invalid("grant options cannot be granted back to your own grantor");
+            }
+        }
+        self.add(new);
+        Ok(())
+    }
+
+    /// REVOKE. With a grant option go the privileges that were granted by it: 2BP01 without `cascade`.
+    pub fn revoke(&mut self, gone: AclItem, cascade: bool, grantors: &Grantors<'_>) -> SqlResult<()> {
+        let mut next = vec![gone];
+        while let Some(gone) = next.pop() {
+            let Some(at) = self.place(&gone) else { continue };
+            let item = &mut self.items[at];
+            let lost = item.options & (gone.options | gone.privileges);
+            item.privileges &= !gone.privileges;
+            item.options &= !lost;
+            self.items.retain(|item| item.privileges != 0);
+            let lost = lost & !self.held(&(grantors.inherited)(gone.grantee), grantors.owner).options;
+            let dependent =
+                self.items.iter().filter(|item| item.grantor == gone.grantee && item.privileges & lost != 0);
+            next.extend(dependent.map(|item| AclItem { privileges: lost, options: lost, ..*item }));
+            if !cascade && !next.is_empty() {
+                return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+                    .with_hint("Use CASCADE to revoke them too."));
+            }
+        }
+        Ok(())
+    }
+
+    /// The new owner takes the old owner's place, as grantee and as grantor.
+    pub fn transfer(&mut self, old: u32, new: u32) {
+        let moved = |role| if role == old { new } else { role };
+        for item in std::mem::take(&mut self.items) {
+            self.add(AclItem { grantee: moved(item.grantee), grantor: moved(item.grantor), ..item });
+        }
+    }
+
+    /// The list in the order of grantees and grantors, as default privileges are kept.
+    pub fn sorted(mut self) -> Self {
+        self.items.sort_by_key(|item| (item.grantee, item.grantor));
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const OWNER: u32 = 1;
+
+    proptest! {
+        /// Whatever is granted and revoked, every item's grantor has the grant option.
+        #[test]
+        fn no_privilege_outlives_its_grant_option(steps in prop::collection::vec((1..5_u32, 2..5_u32, 1..4_u32, any::<[bool; 2]>()), 0..40)) {
+            let grantors = Grantors { owner: OWNER, inherited: &|role| vec![role] };
+            let mut acl = Acl::default();
+            for (grantor, grantee, wanted, [grants, option]) in steps {
+                let privileges = wanted & acl.held(&[grantor], OWNER).options;
+                let options = if option { privileges } else { 0 };
+                let item = AclItem { grantee, grantor, privileges, options };
+                match grants {
+                    true => drop(acl.grant(item, &grantors)),
+                    false => acl.revoke(AclItem { privileges: privileges & !options, ..item }, true, &grantors).unwrap(),
+                }
+                for item in &acl.items {
+                    prop_assert!(item.privileges != 0 && item.options & !item.privileges == 0);
+                    prop_assert_eq!(item.privileges & !acl.held(&[item.grantor], OWNER).options, 0);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! CREATE, ALTER and DROP POLICY (manual, 5.8).
+//!
+//! A condition is kept as a hidden view, `SELECT FROM ONLY table WHERE condition`. So it has dependencies and follows new names like any view.
+
+use std::sync::Arc;
+
+use pg::{
+    ObjectKind,
+    policy::{PolicyAction, PolicyClauses, PolicyStatement},
+};
+
+use super::{Pending, object, role};
+use crate::{
+    access::{Class, Securable, denied},
+    catalog::{
+        CatalogSnapshot, ObjectDescriptor, Table,
+        acl::PUBLIC,
+        protection::{Policy, Protection},
+        store,
+    },
+    error::{Severity, SqlError, SqlResult, SqlState},
+    gateway::Gateway,
+    name::quoted,
+    query::catalog::INFORMATION_SCHEMA,
+};
+
+/// The names of the hidden views begin so. They stand in `information_schema`, which is never dropped.
+const CONDITION: &str = "flaredb_condition_";
+
+/// The table of a statement. 42P01, 42809; 42501 unless the user owns the table.
+pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResult<Table> {
+    let found = catalog.securable_relation(&statement.table)?;
+    catalog.check_owner(&found).map_err(|error| match statement.action {
+        PolicyAction::Drop { .. } | PolicyAction::Comment(_) => {
+            denied(format!("must be owner of relation {}", found.name))
+        }
+        _ => error,
+    })?;
+    let table = pg::oids::id_of(found.oid).and_then(|id| catalog.by_id(id)).filter(|_| found.class == Class::Table);
+    table
+        .cloned()
+        .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", found.name)))
+}
+
+/// Runs a statement; its notices.
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    statement: &PolicyStatement,
+    facts: &pg::Facts,
+) -> SqlResult<Vec<SqlError>> {
+    let PolicyStatement { name, action, .. } = statement;
+    let skips = matches!(action, PolicyAction::Drop { if_exists: true });
+    let skipped =
+        |what: &str| Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{what}, skipping"))]);
+    let table = match table(&pending.catalog, statement) {
+        Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return skipped(&error.message),
+        other => other?,
+    };
+    let object = Securable::table(&table);
+    let mut protection = Protection::clone(&pending.catalog.protection(&object));
+    let shown = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
+    let place = |name: &str| protection.policies.iter().position(|known| known.name == name);
+    let taken = |name: &str| Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", shown(name))));
+    let mut policy = match (action, place(name)) {
+        (PolicyAction::Create { .. }, Some(_)) => return taken(name),
+        (PolicyAction::Rename(to), _) if place(to).is_some() => return taken(to),
+        (PolicyAction::Create { command, permissive, .. }, None) => {
+            let id = store::allocate_ids(gateway.client(), 1).await?;
+            Policy {
+                id,
+                name: name.clone(),
+                command: u32::from(*command),
+                permissive: *permissive,
+                ..Policy::default()
+            }
+        }
+        (_, Some(at)) => protection.policies.remove(at),
+        (_, None) if skips => {
+            return skipped(&format!("policy \"{name}\" for relation \"{}\" does not exist", table.name));
+        }
+        (_, None) => return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", shown(name)))),
+    };
+    let mut notices = Vec::new();
+    match action {
+        PolicyAction::Create { clauses, .. } | PolicyAction::Alter(clauses) => {
+            check_clauses(&policy, clauses, matches!(action, PolicyAction::Alter(_)))?;
+            notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
+            for (kept, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
+                let Some(text) = text else { continue };
+                let old = kept.replace(keep_condition(gateway, pending, (&table, text), facts).await?);
+                old.into_iter().for_each(|old| pending.drop_object(old));
+            }
+        }
+        PolicyAction::Rename(to) => policy.name.clone_from(to),
+        PolicyAction::Comment(text) => policy.comment = text.clone().filter(|text| !text.is_empty()),
+        PolicyAction::Drop { .. } => policy.conditions().for_each(|id| pending.drop_object(id)),
+    }
+    if !matches!(action, PolicyAction::Drop { .. }) {
+        protection.policies.push(policy);
+        protection.policies.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+    pending.protect(&object, protection);
+    Ok(notices)
+}
+
+/// 42601 for a condition that the policy's command has no use for.
+fn check_clauses(policy: &Policy, clauses: &PolicyClauses, alters: bool) -> SqlResult<()> {
+    Err(SqlError::syntax(match policy.command as u8 {
+        b'r' | b'd' if clauses.check.is_some() && alters => "only USING expression allowed for SELECT, DELETE",
+        b'r' | b'd' if clauses.check.is_some() => "WITH CHECK cannot be applied to SELECT or DELETE",
+        b'a' if clauses.using.is_some() => "only WITH CHECK expression allowed for INSERT",
+        _ => return Ok(()),
+    }))
+}
+
+fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyClauses) -> SqlResult<Option<SqlError>> {
+    if !clauses.roles.is_empty() {
+        policy.roles =
+            clauses.roles.iter().map(|name| role::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
+    }
+    if policy.roles.len() == 1 || !policy.roles.contains(&PUBLIC) {
+        return Ok(None);
+    }
+    policy.roles = vec![PUBLIC];
+    let warning = SqlError::notice(
+        Severity::Warning,
+        SqlState::INVALID_PARAMETER_VALUE,
+        "ignoring specified roles other than PUBLIC",
+    );
+    Ok(Some(warning.with_hint("All roles are members of the PUBLIC role.")))
+}
+
+/// Makes the hidden view of a condition; its object id.
+async fn keep_condition(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    (table, text): (&Table, &str),
+    facts: &pg::Facts,
+) -> SqlResult<u32> {
+    let name = format!("{CONDITION}{}_", store::allocate_ids(gateway.client(), 1).await?);
+    let (schema, own) = (quoted(&table.schema), quoted(&table.name));
+    let view = format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{own} WHERE {text}");
+    object::define(gateway, pending, &view, facts).await.map_err(|error| {
+        let message = error.message.replace("of WHERE", "of POLICY").replace("in WHERE", "in policy expressions");
+        error.with_message(message).without_position()
+    })?;
+    let made = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
+    let made = made.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
+    pending.put_object(Arc::new(ObjectDescriptor {
+        kind: ObjectKind::Condition,
+        rule_of: Some(table.id),
+        ..(*made).clone()
+    }));
+    Ok(made.id)
+}
+
+/// Drops the policies that have lost a condition to CASCADE.
+pub fn drop_broken(pending: &mut Pending, protection: &mut Protection) {
+    let is_broken = |policy: &mut Policy| policy.conditions().any(|id| pending.catalog.object(id).is_none());
+    let broken: Vec<Policy> = protection.policies.extract_if(.., is_broken).collect();
+    broken.iter().flat_map(Policy::conditions).for_each(|id| pending.drop_object(id));
+}
+
+/// The policy of a condition, as messages name it.
+pub fn described(catalog: &CatalogSnapshot, condition: &ObjectDescriptor) -> String {
+    let Some(table) = condition.rule_of.and_then(|id| catalog.by_id(id)) else { return "policy".to_owned() };
+    let protection = catalog.protection(&Securable::table(table));
+    let policy = protection.policies.iter().find(|policy| policy.conditions().any(|id| id == condition.id));
+    format!("policy {} on table {}", policy.map_or("", |policy| &policy.name), table.name)
+}
+
+/// A message of the crate `pg`, with policies in the place of their hidden views.
+pub fn reworded(catalog: &CatalogSnapshot, report: SqlError) -> SqlError {
+    let reword = |text: &str| {
+        let named =
+            catalog.objects().filter(|object| object.kind == ObjectKind::Condition && text.contains(&object.name));
+        let text = named.fold(text.to_owned(), |text, view| {
+            text.replace(&format!("view {INFORMATION_SCHEMA}.{}", view.name), &described(catalog, view))
+        });
+        let mut lines: Vec<&str> = text.lines().collect();
+        lines.dedup();
+        lines.join("\n")
+    };
+    let [message, detail] = [Some(&report.message), report.detail.as_ref()]
+        .map(|text| text.filter(|text| text.contains(CONDITION)).map(|text| reword(text)));
+    let report = message.into_iter().fold(report, SqlError::with_message);
+    detail.into_iter().fold(report, SqlError::with_detail)
+}
