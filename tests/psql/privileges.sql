@@ -47,8 +47,8 @@ select count(*) from pg_authid;
 select count(*) from pg_shadow;
 select rolname, rolpassword from pg_roles where rolname = 'clerk';
 select vault.bars();
-select * from vault.gold where bars = 7;
 \set VERBOSITY sqlstate
+select * from vault.gold where bars = 7;
 do $$ begin perform vault.bars(); end $$;
 create table own (a int);
 create temp table own (a int default vault.bars());
@@ -123,7 +123,7 @@ update item set name = 'x' where id = 1;
 insert into item (name, cost) values ('cap', 9);
 insert into tag (item) values (1);
 insert into tag (item) values (99);
-copy item (id, name) to stdout;
+copy (select id, name from item order by id) to stdout;
 set flaredb.compute_by = 'columns';
 select sum(cost) from item;
 insert into item (name, cost) select 'n' || g, g from generate_series(1, 2) g;

@@ -11,7 +11,7 @@ use rupg_sql::{
 };
 
 use crate::{
-    alter_family::TableName,
+    alter_table::TableName,
     parsed::{not_yet, parse},
     policy::{PolicyStatement, table_name, words},
     role::{RoleName, role_name, role_names},

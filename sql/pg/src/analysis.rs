@@ -155,6 +155,7 @@ impl Statement {
             Some(write) if write.merge.is_some() && (write.inherit || self.routes()) => {
                 Err(not_yet("MERGE into a table with partitions, or from which others inherit,"))
             }
+            Some(write) if write.merge.is_some() && write.instead => Err(not_yet("MERGE into a view")),
             _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
             _ => nested_aggregate(query).map_or(Ok(()), Err),
         }

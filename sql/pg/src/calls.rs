@@ -1,12 +1,7 @@
 //! Functions and triggers of users. Their statements are run by the session, through [`Host::execute`]; expressions that read no table are
 //! computed here.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use rupg_analyze::{Env, Query};
 use rupg_catalog::Catalog;
@@ -14,20 +9,23 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_exec::Plan;
 use rupg_pgcatalog::builtin;
 use rupg_plpgsql::{Cache, Fetched, Spi};
-use rupg_sql::nodes::{FetchDirection, Node};
+use rupg_sql::nodes::{CURSOR_OPT_NO_SCROLL, FetchDirection, Node};
 use rupg_types::{
     Record, Value,
     oid::{RECORD, VOID},
 };
 
 use crate::{
-    Facts, Host, Names, extensions,
+    Facts, Host, Names,
+    cursor::Motion,
+    extensions,
     facts::User,
     here::{Functions, Here},
-    host::Done,
-    oids::SQL,
-    parsed::{not_yet, parse},
-    statement::{Rows, Statement, Tables},
+    host::{Done, invalid_termination},
+    oids::{INLINE_CODE, SQL, object_of},
+    parsed::parse,
+    refcursors::SharedCursors,
+    statement::{Rows, Statement, Tables, TriggerScope},
 };
 
 /// Runs the functions of users.
@@ -64,14 +62,22 @@ impl Functions for Users {
         let statement = Statement::new(query, Arc::clone(here.now().shared_names()?), &[], false, &facts)?;
         statement.check_privileges()?;
         let types = statement.types().collect();
-        Ok((types, here.host().execute(statement, Vec::new())?.rows))
+        Ok((types, here.host().execute(statement, Vec::new(), here.trigger_scope())?.rows))
     }
 }
 
 /// Runs a function's body. EXECUTE is checked again, because constant folding and domains call functions that no statement lists.
 fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -> Result<T> {
     here.authority().map_or(Ok(()), |authority| authority.check_execute(function))?;
-    here.within(function, body)
+    let known = here.now().names().and_then(|names| names.catalog().function(function));
+    let is_procedure =
+        known.is_some_and(|known| known.kind == b'p' && known.lang != SQL) || object_of(function) == Some(INLINE_CODE);
+    let atomic = &here.calls().atomic;
+    let outer = atomic.replace(atomic.get() + u32::from(!is_procedure));
+    let scope = TriggerScope { tables: Vec::new(), ..here.trigger_scope() };
+    let result = here.in_scope(scope, || here.within(function, body));
+    atomic.set(outer);
+    result
 }
 
 /// A session of a run over these rows.
@@ -87,43 +93,40 @@ pub(crate) fn about(facts: &Facts, oid: u32) -> Here<'_> {
 /// What the functions that run on a thread need of it.
 pub(crate) struct Calls<'a, 'b> {
     here: &'a Here<'b>,
-    cursors: RefCell<BTreeMap<String, Cursor>>,
-    unnamed: Cell<u32>,
+    cursors: SharedCursors,
     /// Why a block could not begin or end: said with its next statement.
     failed: RefCell<Option<Error>>,
-}
-
-/// The rows of a cursor, and how many have been fetched.
-struct Cursor {
-    columns: Vec<(String, u32, i32)>,
-    rows: Rows,
-    at: usize,
 }
 
 impl<'a, 'b> Calls<'a, 'b> {
     /// 0A000 where no statement runs.
     pub(crate) fn new(here: &'a Here<'b>) -> Result<Self> {
         here.shared_names()?;
-        Ok(Calls { here, cursors: RefCell::default(), unnamed: Cell::new(0), failed: RefCell::new(None) })
+        Ok(Calls { here, cursors: here.host().cursors(), failed: RefCell::new(None) })
     }
 
     fn host(&self) -> &dyn Host {
         self.here.host()
     }
 
-    fn run(&self, query: &Query, parameters: &[Value]) -> Result<(Rows, u64)> {
+    fn statement(&self, query: &Query) -> Result<Statement> {
         if let Some(error) = self.failed.borrow_mut().take() {
             return Err(error);
         }
         let here = self.here.now();
         let statement = Statement::settled_on(query.clone(), here.shared_names()?, here)?;
         statement.check_privileges()?;
+        Ok(statement)
+    }
+
+    fn run(&self, statement: Statement, parameters: &[Value]) -> Result<(Rows, u64)> {
+        let here = self.here.now();
         if statement.write().is_none() && statement.relations().is_empty() {
             let rows = rupg_exec::prepare(statement.query, here)?.run(parameters, here)?;
             let count = rows.len() as u64;
             return Ok((rows, count));
         }
-        Ok(self.done(self.host().execute(statement, parameters.to_vec())?))
+        Ok(self.done(self.host().execute(statement, parameters.to_vec(), here.trigger_scope())?))
     }
 
     fn done(&self, done: Done) -> (Rows, u64) {
@@ -145,38 +148,41 @@ impl Spi for Calls<'_, '_> {
         self.here.now().shared_names().map(|names| Arc::clone(names.catalog())).unwrap_or_default()
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
-        self.run(plan.query(), parameters)
+        self.run(self.statement(plan.query())?, parameters)
     }
     fn cursor_exists(&self, name: &str) -> bool {
-        self.cursors.borrow().contains_key(name)
+        self.cursors.lock().statement(name).is_ok()
     }
-    fn open_cursor(&self, name: Option<&str>, plan: &Plan, parameters: &[Value], _: &str, _: i32) -> Result<String> {
-        let (rows, _) = self.run(plan.query(), parameters)?;
-        let column = |target: &rupg_analyze::Target| (target.name.clone(), target.expr.ty, target.expr.typmod);
-        let columns = plan.columns().iter().map(column).collect();
+    fn open_cursor(
+        &self,
+        name: Option<&str>,
+        plan: &Plan,
+        parameters: &[Value],
+        _: &str,
+        options: i32,
+    ) -> Result<String> {
+        let statement = self.statement(plan.query())?;
+        let (rows, _) = self.run(statement.clone(), parameters)?;
         let name = name.map_or_else(|| self.new_portal_name(), str::to_owned);
-        self.cursors.borrow_mut().insert(name.clone(), Cursor { columns, rows, at: 0 });
+        self.cursors.lock().open(name.clone(), statement, rows, options & CURSOR_OPT_NO_SCROLL == 0)?;
         Ok(name)
     }
     fn fetch_cursor(&self, name: &str, direction: FetchDirection, count: i64, rows: bool) -> Result<Fetched> {
-        let mut cursors = self.cursors.borrow_mut();
-        let cursor = cursors.get_mut(name).ok_or_else(|| no_cursor(name))?;
-        if direction != FetchDirection::FETCH_FORWARD || count < 0 {
-            return Err(not_yet("a cursor that goes back"));
-        }
-        let wanted = usize::try_from(count).unwrap_or(usize::MAX);
-        let end = cursor.at.saturating_add(wanted).min(cursor.rows.len());
-        let fetched = cursor.rows[cursor.at..end].to_vec();
-        cursor.at = end;
-        let count = fetched.len() as u64;
-        Ok(Fetched { columns: cursor.columns.clone(), rows: if rows { fetched } else { Vec::new() }, count })
+        let mut cursors = self.cursors.lock();
+        let columns =
+            cursors.statement(name)?.columns().into_iter().map(|column| (column.name, column.oid, column.type_mod));
+        let fetched = cursors.fetch(name, Motion::of(direction, count))?;
+        Ok(Fetched {
+            columns: columns.collect(),
+            count: fetched.len() as u64,
+            rows: if rows { fetched } else { Vec::new() },
+        })
     }
     fn close_cursor(&self, name: &str) -> Result<()> {
-        self.cursors.borrow_mut().remove(name).map(drop).ok_or_else(|| no_cursor(name))
+        self.cursors.lock().close(name)
     }
     fn new_portal_name(&self) -> String {
-        self.unnamed.set(self.unnamed.get() + 1);
-        format!("<unnamed portal {}>", self.unnamed.get())
+        self.cursors.lock().new_name()
     }
     fn begin_sub(&self) -> usize {
         if let Err(error) = self.host().begin_block() {
@@ -190,8 +196,15 @@ impl Spi for Calls<'_, '_> {
     fn rollback_sub(&self, _: usize) {
         self.end(false);
     }
-    fn end_transaction(&self, _: bool, _: bool) -> Result<()> {
-        Err(Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"))
+    fn end_transaction(&self, commit: bool, chain: bool) -> Result<()> {
+        self.failed.take().map_or(Ok(()), Err)?;
+        if self.here.calls().atomic.get() > 0 {
+            return Err(invalid_termination());
+        }
+        let (done, start) = self.host().end_transaction(commit, chain)?;
+        self.here.calls().transaction_start.set(Some(start));
+        self.done(done);
+        Ok(())
     }
     fn utility(&self, _: &Node, text: &str, _: &mut Vec<Error>) -> Result<u64> {
         if let Some(error) = self.failed.borrow_mut().take() {
@@ -202,8 +215,12 @@ impl Spi for Calls<'_, '_> {
     fn changes(&self) -> u64 {
         self.here.calls().changes.get()
     }
-    fn pin(&self, _: Option<&str>, _: bool) {}
-    fn unpin(&self) {}
+    fn pin(&self, name: Option<&str>, _: bool) {
+        self.cursors.lock().pin(name);
+    }
+    fn unpin(&self) {
+        self.cursors.lock().unpin();
+    }
     fn notice(&self, notice: Error) {
         let is_warning = notice.state().as_str().starts_with("01");
         self.host().notice(if is_warning { notice } else { notice.as_notice() });
@@ -219,10 +236,6 @@ impl Calls<'_, '_> {
             *self.failed.borrow_mut() = Some(error);
         }
     }
-}
-
-fn no_cursor(name: &str) -> Error {
-    Error::new(SqlState::UNDEFINED_CURSOR, format!("cursor \"{name}\" does not exist"))
 }
 
 /// Runs a function in SQL, statement by statement: the types of the last one's columns, and its rows.
@@ -261,7 +274,10 @@ pub(crate) fn run_sql(
                 write.returning.iter().flat_map(|returning| &returning.targets).map(|target| target.expr.ty).collect()
             }
         };
-        last = (columns, calls.run(&query, arguments).map_err(context)?.0);
+        last = (
+            columns,
+            calls.statement(&query).and_then(|statement| calls.run(statement, arguments)).map_err(context)?.0,
+        );
     }
     Ok(last)
 }

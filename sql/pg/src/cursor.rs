@@ -84,17 +84,23 @@ impl Declare {
     }
 }
 
+impl Motion {
+    pub(crate) fn of(direction: FetchDirection, count: i64) -> Self {
+        match direction {
+            FetchDirection::FETCH_FORWARD => Motion::By(count),
+            FetchDirection::FETCH_BACKWARD => Motion::By(count.saturating_neg()),
+            FetchDirection::FETCH_ABSOLUTE => Motion::To(count),
+            _ => Motion::ToRelative(count),
+        }
+    }
+}
+
 impl Fetch {
     /// Of a text that is one FETCH or MOVE. 42601 with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;
-        let motion = match *direction {
-            FetchDirection::FETCH_FORWARD => Motion::By(*count),
-            FetchDirection::FETCH_BACKWARD => Motion::By(count.saturating_neg()),
-            FetchDirection::FETCH_ABSOLUTE => Motion::To(*count),
-            _ => Motion::ToRelative(*count),
-        };
+        let motion = Motion::of(*direction, *count);
         Ok(Fetch { name: portalname.as_deref().unwrap_or_default().to_owned(), motion, moves: *ismove })
     }
 }

@@ -188,7 +188,7 @@ impl Names {
     }
 
     /// `stored`: the expression as the crates behind the door keep it.
-    fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
+    pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let here = Here::naming(&facts, self);
@@ -484,7 +484,16 @@ impl Names {
                     let (name, table) = (quoted(&trigger.name), qualified(schema, table));
                     format!("COMMENT ON TRIGGER {name} ON {table} IS {}", literal(said))
                 });
-                Ok(std::iter::once(text).chain(said).collect())
+                let switch = match trigger.enabled {
+                    b'D' => Some("DISABLE"),
+                    b'A' => Some("ENABLE ALWAYS"),
+                    b'R' => Some("ENABLE REPLICA"),
+                    _ => None,
+                };
+                let switch = switch.map(|verb| {
+                    format!("ALTER TABLE {} {verb} TRIGGER {}", qualified(schema, table), quoted(&trigger.name))
+                });
+                Ok(std::iter::once(text).chain(said).chain(switch).collect())
             }
             ObjectKind::Function => {
                 let function = now.catalog().function(oid);

@@ -21,7 +21,7 @@ use crate::{
     oids::{self, PG_CATALOG},
     own::{self, Around},
     settings::Assignment,
-    statement::{Rows, Tables},
+    statement::{Rows, Tables, TriggerScope},
     types,
 };
 
@@ -110,6 +110,12 @@ pub(crate) struct Running {
     pub queries: RefCell<HashMap<QueryKey, Rc<Query>>>,
     /// The search path of the function that runs, where no session keeps it.
     path: RefCell<Option<Vec<String>>>,
+    /// The scope of the innermost function. `None` outside of functions.
+    scope: RefCell<Option<TriggerScope>>,
+    /// How many of the running functions are no procedures. The transaction cannot end while one runs.
+    pub atomic: Cell<u32>,
+    /// When the transaction began, if a procedure has ended the statement's first transaction.
+    pub transaction_start: Cell<Option<i64>>,
 }
 
 impl<'a> Here<'a> {
@@ -205,6 +211,15 @@ impl<'a> Here<'a> {
         outer.into_iter().for_each(|outer| *self.calls.path.borrow_mut() = outer);
         self.host.leave_function().and(result)
     }
+    pub(crate) fn trigger_scope(&self) -> TriggerScope {
+        self.calls.scope.borrow().clone().unwrap_or_else(|| self.host.trigger_scope())
+    }
+    pub(crate) fn in_scope<T>(&self, scope: TriggerScope, body: impl FnOnce() -> T) -> T {
+        let outer = self.calls.scope.replace(Some(scope));
+        let result = body();
+        self.calls.scope.replace(outer);
+        result
+    }
     pub(crate) fn host(&self) -> &dyn Host {
         self.host
     }
@@ -248,7 +263,17 @@ impl rupg_func::Session for Here<'_> {
         true
     }
     fn transaction_start(&self) -> i64 {
-        self.facts.transaction_start
+        self.calls.transaction_start.get().unwrap_or(self.facts.transaction_start)
+    }
+    fn trigger_depth(&self) -> i32 {
+        self.trigger_scope().depth
+    }
+    fn transition_rows(&self, name: &str) -> Option<Rc<Rows>> {
+        self.trigger_scope()
+            .tables
+            .iter()
+            .find(|table| table.name == name)
+            .map(|table| Rc::new(Rows::clone(&table.rows)))
     }
     fn statement_start(&self) -> i64 {
         self.facts.statement_start
@@ -366,6 +391,15 @@ impl rupg_analyze::Env for Here<'_> {
     }
     fn catalog(&self) -> Option<&Catalog> {
         self.names().map(|names| &**names.catalog())
+    }
+    fn transition_table(&self, name: &str) -> Option<u32> {
+        self.trigger_scope().tables.iter().find(|table| table.name == name).map(|table| table.relation)
+    }
+    /// Reports mistakes in the body's text. A name that is unknown here may be known when the function runs.
+    fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
+        let error = self.facts.check_bodies.then(|| rupg_plpgsql::validate(self, function).err()).flatten();
+        let is_mistake = |error: &Error| matches!(error.state().as_str(), "42601" | "42804" | "22005");
+        error.filter(is_mistake).map_or(Ok(()), Err)
     }
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies

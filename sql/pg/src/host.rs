@@ -8,7 +8,8 @@ use rupg_types::Value;
 use crate::{
     Facts, Names,
     authority::Authority,
-    statement::{Rows, Statement},
+    refcursors::SharedCursors,
+    statement::{Rows, Statement, TriggerScope},
 };
 
 /// What all parts of one run share.
@@ -53,7 +54,13 @@ pub trait Host: Send + Sync {
     /// A notice or warning for the client.
     fn notice(&self, notice: Error);
     /// Runs a statement of a function.
-    fn execute(&self, statement: Statement, parameters: Vec<Value>) -> Result<Done>;
+    fn execute(&self, statement: Statement, parameters: Vec<Value>, scope: TriggerScope) -> Result<Done>;
+    /// The triggers that the statement runs in.
+    fn trigger_scope(&self) -> TriggerScope;
+    /// The cursors that functions have opened.
+    fn cursors(&self) -> SharedCursors;
+    /// COMMIT or ROLLBACK in a procedure. Also returns [`Facts::transaction_start`] of the next transaction. 2D000.
+    fn end_transaction(&self, commit: bool, chain: bool) -> Result<(Done, i64)>;
     /// Runs one that is neither a query nor a change of rows: CREATE TABLE, SET.
     fn utility(&self, text: &str) -> Result<Done>;
     /// Calls a function that reads or changes the session, with arguments of these types; it gives a value of type `gives`.
@@ -62,6 +69,11 @@ pub trait Host: Send + Sync {
     fn begin_block(&self) -> Result<()>;
     /// It ends, with what it has written or without.
     fn end_block(&self, keep: bool) -> Result<()>;
+}
+
+/// 2D000: COMMIT or ROLLBACK where the transaction is not the procedure's own.
+pub fn invalid_termination() -> Error {
+    Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
 }
 
 /// For expressions that only compute: every request is 0A000.
@@ -94,7 +106,16 @@ impl Host for NoHost {
         Ok(())
     }
     fn notice(&self, _: Error) {}
-    fn execute(&self, _: Statement, _: Vec<Value>) -> Result<Done> {
+    fn trigger_scope(&self) -> TriggerScope {
+        TriggerScope::default()
+    }
+    fn cursors(&self) -> SharedCursors {
+        SharedCursors::default()
+    }
+    fn end_transaction(&self, _: bool, _: bool) -> Result<(Done, i64)> {
+        Err(invalid_termination())
+    }
+    fn execute(&self, _: Statement, _: Vec<Value>, _: TriggerScope) -> Result<Done> {
         refused("a function that runs statements")
     }
     fn utility(&self, _: &str) -> Result<Done> {

@@ -31,7 +31,7 @@
 //! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
 
 pub mod access;
-pub mod alter_family;
+pub mod alter_table;
 mod analysis;
 pub mod authority;
 mod calls;
@@ -41,6 +41,7 @@ pub mod cursor;
 pub mod databases;
 pub mod datetime;
 pub mod definitions;
+pub mod domains;
 pub mod extensions;
 pub mod facts;
 pub mod families;
@@ -66,6 +67,7 @@ pub mod own;
 pub mod parsed;
 pub mod policy;
 mod privileges;
+pub mod refcursors;
 pub mod relations;
 pub mod role;
 mod row_security;
@@ -81,13 +83,14 @@ pub mod system;
 pub mod system_rows;
 mod tables;
 pub mod tree;
+mod trigger_functions;
 pub mod triggers;
 pub mod types;
 mod unread;
 mod views;
 mod walk;
 
-pub use alter_family::{AlterFamily, FamilyChange, StorageHints, TableName};
+pub use alter_table::{AlterTable, TableAction, TableChange, TableName};
 pub use computation::Computation;
 pub use copy::Copy;
 pub use cursor::{Declare, Fetch, Motion};
@@ -106,10 +109,10 @@ pub use role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement,
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
 pub use scans::{Scan, Source};
-pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, Write, Written};
+pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, TriggerScope, Write, Written};
 pub use system::SystemColumns;
 pub use tree::Strength;
-pub use triggers::{Event, Fired, fire};
+pub use triggers::{DeferrableTrigger, Event, Firing, OldAndNew, Operation, Timing, TriggerModes};
 
 /// What may cross threads, checked by the compiler.
 const _: () = {

@@ -8,7 +8,7 @@ use rupg_sql::{
 };
 
 use crate::{
-    alter_family::TableName,
+    alter_table::TableName,
     parsed::{Parsed, parse},
 };
 

@@ -64,7 +64,7 @@ pub struct Object {
     pub name: String,
     /// Names of what comes with it: a range's multirange, an operator's commutator.
     pub others: Vec<String>,
-    /// The table whose rule it is; a view has none.
+    /// The table whose rule or trigger it is; a view has none.
     pub rule_of: Option<u32>,
     /// Ids of the tables that it is made of.
     pub tables: Vec<u32>,
@@ -277,7 +277,8 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     let others = catalog.types().filter(|row| room.contains(&row.oid) && is_multirange(row));
     let operators = operators().filter(|operator| operator.name != name).map(|operator| operator.name.clone());
     let others = others.map(|row| row.name.clone()).chain(operators).collect();
-    let rule_of = rule.and_then(|rule| table_of(rule.relation));
+    let fired = || catalog.triggers().find(|trigger| room.contains(&trigger.oid)).map(|trigger| trigger.relation);
+    let rule_of = rule.map(|rule| rule.relation).or_else(fired).and_then(table_of);
     Some(Object { kind, schema, name, others, rule_of, tables, objects })
 }
 
@@ -360,6 +361,15 @@ impl Names {
         Ok(defined)
     }
 
+    /// PostgreSQL's error for a CREATE TABLE, with its position in bytes. The names stay as they are.
+    pub fn mistake_in_table(&self, text: &str, facts: &Facts) -> Option<Error> {
+        let mut parsed = parse(text).ok()?.pop()?;
+        let Node::CreateStmt(create) = &mut parsed.node else { return None };
+        // The names know no temporary tables.
+        create.relation.as_mut()?.relpersistence = b'p';
+        self.clone().run(&parsed, facts).err()
+    }
+
     /// Makes a function of a DO statement's code; the statement that calls it.
     pub fn add_code(&mut self, parsed: &Parsed) -> Result<String> {
         const NAME: &str = "inline_code_block";
@@ -368,7 +378,7 @@ impl Names {
         // A tag that the code does not hold.
         let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
-        self.add_object(MAX_OBJECTS - 1, &[text], &[])?;
+        self.add_object(oids::INLINE_CODE, &[text], &[])?;
         Ok(format!("SELECT public.{NAME}()"))
     }
 

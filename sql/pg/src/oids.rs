@@ -65,6 +65,8 @@ const FIRST_OBJECT: u32 = 1_600_000_000;
 const OBJECT_OIDS: u32 = 1000;
 /// Most ids that there are oids for.
 pub(crate) const MAX_OBJECTS: u32 = 1_300_000;
+/// The id of the function that holds the code of DO.
+pub(crate) const INLINE_CODE: u32 = MAX_OBJECTS - 1;
 
 /// `pg_class.oid` of the view, `pg_namespace.oid` of the schema with this id.
 pub fn oid_of_relation(id: u32) -> u32 {

@@ -7,7 +7,7 @@ use rupg_sql::{
 };
 
 use crate::{
-    alter_family::TableName,
+    alter_table::TableName,
     parsed::Parsed,
     role::{RoleName, role_names},
 };

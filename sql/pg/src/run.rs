@@ -32,6 +32,27 @@ impl Statement {
         Ok(self.written(self.run(run, tables)?))
     }
 
+    /// The rows of a write to a view, each behind its old row.
+    pub fn run_instead(&self, run: &Run, tables: &Tables) -> Result<Vec<(Option<Vec<Value>>, Written)>> {
+        let write = self.query.write.as_ref().ok_or_else(|| Error::internal("a query was run as a write"))?;
+        let columns = self.names.width(write.table);
+        let split = |mut new: Vec<Value>| {
+            let old = (write.kind != WriteKind::Insert).then(|| new.split_off(new.len().saturating_sub(columns)));
+            let carried = new.split_off(write.width.min(new.len()));
+            (old, Written { table: None, old: None, new, carried })
+        };
+        Ok(self.run(run, tables)?.into_iter().map(split).collect())
+    }
+
+    /// 23502 and 23514 for a parameter that its domain does not allow.
+    pub fn check_parameters(&self, run: &Run) -> Result<()> {
+        let tables = Tables::default();
+        let here = calls::running(&run.facts, &self.names, &*run.host, &tables);
+        let mut of_users =
+            self.query.params.iter().zip(&run.parameters).filter(|(oid, _)| crate::oids::object_of(**oid).is_some());
+        of_users.try_for_each(|(oid, value)| rupg_exec::check_input(*oid, value, &here))
+    }
+
     /// What MERGE does to rows. Constraints are not looked at. 21000 for a row that is to be changed twice.
     pub fn run_merge(&self, run: &Run, tables: &Tables) -> Result<Vec<Merged>> {
         let here = calls::running(&run.facts, &self.names, &*run.host, tables);

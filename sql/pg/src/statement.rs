@@ -30,6 +30,24 @@ pub struct Statement {
     pub(crate) refusal: Option<Error>,
 }
 
+/// What a statement knows of the triggers that it runs in.
+#[derive(Clone, Debug, Default)]
+pub struct TriggerScope {
+    /// `pg_trigger_depth()`
+    pub(crate) depth: i32,
+    /// The transition tables. Only the trigger function's own statements see them.
+    pub(crate) tables: Vec<TransitionTable>,
+}
+
+/// OLD TABLE or NEW TABLE.
+#[derive(Clone, Debug)]
+pub(crate) struct TransitionTable {
+    pub name: String,
+    /// The oid of the table whose columns it has.
+    pub relation: u32,
+    pub rows: Arc<Rows>,
+}
+
 /// A check of rows against the policies of their table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowCheck {
@@ -104,7 +122,9 @@ pub struct Write {
     pub returns: bool,
     /// ON CONFLICT.
     pub conflict: Option<Conflict>,
-    /// What it does to rows: for MERGE the actions of its clauses, otherwise `kind` alone.
+    /// The table is a view, whose INSTEAD OF trigger takes the rows.
+    pub instead: bool,
+    /// What it may do to rows: the actions of MERGE, the update of ON CONFLICT, otherwise `kind` alone.
     pub events: Vec<WriteKind>,
 }
 
@@ -213,13 +233,16 @@ impl Statement {
             let arbiters = write.unique.iter().enumerate().filter_map(name).collect();
             Conflict { arbiters, updates: conflict.update.is_some() }
         });
+        let updates = conflict.as_ref().is_some_and(|conflict| conflict.updates);
         Some(Write {
             conflict,
+            instead: write.instead,
             kind: write.kind,
             table: write.table,
             updated: write.updated.iter().filter_map(|at| usize::try_from(at - 1).ok()).collect(),
             returns: write.returning.is_some(),
             events: match &write.merge {
+                None if updates => vec![WriteKind::Insert, WriteKind::Update],
                 None => vec![write.kind],
                 Some(merge) => {
                     let is_there = |kind: &WriteKind| merge.clauses.iter().any(|clause| action(clause) == Some(*kind));

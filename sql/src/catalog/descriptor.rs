@@ -120,6 +120,17 @@ pub struct CheckDescriptor {
     pub name: String,
     /// What must not be false: an SQL expression over the table's columns, as text.
     pub expr: String,
+    /// NOT VALID: rows from before the constraint may break it.
+    pub not_valid: bool,
+    /// NO INHERIT: tables that inherit do not get it.
+    pub no_inherit: bool,
+}
+
+impl CheckDescriptor {
+    /// A condition that is no constraint of the catalog.
+    pub fn unnamed(expr: String) -> Self {
+        CheckDescriptor { id: 0, name: String::new(), expr, not_valid: false, no_inherit: false }
+    }
 }
 
 /// A secondary index. Its entries lie beside the table's rows, under the table's storage id and its own id.
@@ -282,6 +293,10 @@ impl TableDescriptor {
             }
         });
         self
+    }
+    /// It ends with its session.
+    pub fn is_temporary(&self) -> bool {
+        self.schema.starts_with(TEMPORARY)
     }
     /// The keys of its rows.
     pub fn rows(&self) -> KeyRange {

@@ -27,8 +27,23 @@ pub struct Family {
     pub partition: Option<Partition>,
     /// It is a materialized view: whether it has rows.
     pub materialized: Option<bool>,
+    /// DISABLE TRIGGER ALL: changes of its rows neither check foreign keys nor run their actions.
+    pub keys_disabled: bool,
+    /// ON COMMIT of a temporary table.
+    pub on_commit: OnCommit,
     /// What its expressions may call. The snapshot that has the table says it, the table's record does not.
     pub callable: Callable,
+}
+
+/// What becomes of a temporary table when a transaction commits. Records have the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum OnCommit {
+    /// Nothing.
+    PreserveRows = 0,
+    /// It is emptied.
+    DeleteRows = 1,
+    /// It is dropped.
+    Drop = 2,
 }
 
 /// What makes a table a partition.
@@ -44,8 +59,8 @@ impl Family {
     /// The rows of the table are the same, and in the same tables.
     pub fn has_same_rows(&self, other: &Family) -> bool {
         let (referrers, callable) = (self.referrers.clone(), self.callable.clone());
-        let materialized = self.materialized;
-        *self == Family { referrers, callable, materialized, ..other.clone() }
+        let Family { materialized, keys_disabled, .. } = *self;
+        *self == Family { referrers, callable, materialized, keys_disabled, ..other.clone() }
     }
     /// Its rows are not only those that are kept under its own storage id.
     pub fn has_others_rows(&self) -> bool {
@@ -68,6 +83,10 @@ pub(super) struct FamilyRecord {
     referrers: Vec<u32>,
     #[prost(bool, optional, tag = "6")]
     materialized: Option<bool>,
+    #[prost(bool, tag = "7")]
+    keys_disabled: bool,
+    #[prost(enumeration = "OnCommit", tag = "8")]
+    on_commit: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -80,18 +99,49 @@ struct PartitionRecord {
 
 impl From<&Family> for FamilyRecord {
     fn from(family: &Family) -> Self {
-        let Family { referrers, parents, children, partitioned_by, partition, materialized, callable: _ } =
-            family.clone();
+        let Family {
+            referrers,
+            parents,
+            children,
+            partitioned_by,
+            partition,
+            materialized,
+            keys_disabled,
+            on_commit,
+            callable: _,
+        } = family.clone();
         let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
-        FamilyRecord { parents, children, partitioned_by, partition, referrers, materialized }
+        FamilyRecord {
+            parents,
+            children,
+            partitioned_by,
+            partition,
+            referrers,
+            materialized,
+            keys_disabled,
+            on_commit: on_commit.into(),
+        }
     }
 }
 
 impl From<FamilyRecord> for Family {
     fn from(record: FamilyRecord) -> Self {
-        let FamilyRecord { parents, children, partitioned_by, partition, referrers, materialized } = record;
+        let on_commit = record.on_commit();
+        let FamilyRecord {
+            parents, children, partitioned_by, partition, referrers, materialized, keys_disabled, ..
+        } = record;
         let partition = partition.map(|PartitionRecord { bound, constraint }| Partition { bound, constraint });
         let callable = Callable::default();
-        Family { referrers, parents, children, partitioned_by, partition, materialized, callable }
+        Family {
+            referrers,
+            parents,
+            children,
+            partitioned_by,
+            partition,
+            materialized,
+            keys_disabled,
+            on_commit,
+            callable,
+        }
     }
 }

@@ -116,6 +116,14 @@ impl ForeignKeyDescriptor {
         self.deferral != Deferral::Never
     }
 
+    /// The constraint says of the table `own` what `other` says of the table `others`.
+    pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
+        let rules = |key: &Self| {
+            (key.parent, key.referenced.clone(), key.match_full, key.on_update, key.on_delete, key.deferral)
+        };
+        rules(self) == rules(other) && names(own, &self.columns) == names(others, &other.columns)
+    }
+
     /// What `pg_get_constraintdef` says of a constraint of `child` on `parent`, which is `qualified` by its schema or not.
     pub fn definition(&self, child: &TableDescriptor, parent: &TableDescriptor, qualified: bool) -> String {
         let schema = if qualified { format!("{}.", quoted(&parent.schema)) } else { String::new() };

@@ -34,7 +34,7 @@ pub struct ObjectDescriptor {
     pub objects: Vec<u32>,
     /// Names of what comes with it: a range's multirange, an operator's commutator.
     pub others: Vec<String>,
-    /// The table whose rule it is, or the materialized view whose query; a view has none.
+    /// The table whose rule or trigger it is, or the materialized view whose query; a view has none.
     pub rule_of: Option<u32>,
     /// The id of the extension that it came with.
     pub extension: Option<u32>,

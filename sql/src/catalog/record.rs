@@ -191,6 +191,10 @@ struct CheckRecord {
     name: String,
     #[prost(string, tag = "3")]
     expr: String,
+    #[prost(bool, tag = "4")]
+    not_valid: bool,
+    #[prost(bool, tag = "5")]
+    no_inherit: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -311,7 +315,13 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
             .checks
             .iter()
             .cloned()
-            .map(|CheckDescriptor { id, name, expr }| CheckRecord { id, name, expr })
+            .map(|CheckDescriptor { id, name, expr, not_valid, no_inherit }| CheckRecord {
+                id,
+                name,
+                expr,
+                not_valid,
+                no_inherit,
+            })
             .collect(),
         foreign_keys: table.foreign_keys.iter().map(ForeignKeyRecord::from).collect(),
         row_security: table.row_security,
@@ -443,7 +453,13 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         checks: record
             .checks
             .into_iter()
-            .map(|CheckRecord { id, name, expr }| CheckDescriptor { id, name, expr })
+            .map(|CheckRecord { id, name, expr, not_valid, no_inherit }| CheckDescriptor {
+                id,
+                name,
+                expr,
+                not_valid,
+                no_inherit,
+            })
             .collect(),
         foreign_keys,
         row_security: record.row_security,
@@ -508,7 +524,13 @@ mod tests {
                 public: true,
                 only_pruned: false,
             }],
-            checks: vec![CheckDescriptor { id: 104, name: "t_k_check".into(), expr: "k > 0".into() }],
+            checks: vec![CheckDescriptor {
+                id: 104,
+                name: "t_k_check".into(),
+                expr: "k > 0".into(),
+                not_valid: true,
+                no_inherit: true,
+            }],
             foreign_keys: vec![ForeignKeyDescriptor {
                 id: 105,
                 name: "t_k_fkey".into(),

@@ -369,10 +369,33 @@ impl CatalogSnapshot {
         }
         found
     }
-    /// Its rows are not what a statement says alone: triggers or generated columns have a word in it.
+    /// The foreign key of a partitioned table that a partition's foreign key stems from.
+    pub fn inherited_key(
+        &self,
+        table: &TableDescriptor,
+        key: &ForeignKeyDescriptor,
+    ) -> Option<(&Table, &ForeignKeyDescriptor)> {
+        let parent = self.partitioned(table.id)?;
+        Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
+    }
+    /// The object ids of the type with this oid and of the types that it is made of. A built-in type has none.
+    pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
+        let (mut next, mut parts) = (Vec::from_iter(pg::oids::object_of(oid)), BTreeSet::new());
+        while let Some(id) = next.pop() {
+            let part = self.object(id).filter(|known| known.kind == ObjectKind::Type && parts.insert(id));
+            next.extend(part.iter().flat_map(|part| &part.objects));
+        }
+        parts
+    }
+    /// The type with this oid is a domain, or has one among its parts.
+    pub fn has_domain(&self, oid: u32) -> bool {
+        self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
+    }
+    /// Only the row engine can write the table's rows: it has triggers, generated columns or columns of domains.
     pub fn computes_rows(&self, table: u32) -> bool {
-        let generated = |table: &Table| table.columns.iter().any(|column| column.generated.is_some());
-        self.has_triggers(table) || self.by_id(table).is_some_and(generated)
+        let mut columns = self.by_id(table).into_iter().flat_map(|table| &table.columns);
+        self.has_triggers(table)
+            || columns.any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
     /// The same for changes of its rows, with what foreign keys make of them.
     pub fn computes_changes(&self, table: u32) -> bool {
@@ -531,7 +554,7 @@ impl Change {
         };
         let kept = indexes_kept
             && unique(old) == unique(new)
-            && old.checks == new.checks
+            && old.checks.iter().map(|check| &check.expr).eq(new.checks.iter().map(|check| &check.expr))
             && old.family.referrers == new.family.referrers;
         if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
     }

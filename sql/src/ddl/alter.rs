@@ -62,7 +62,8 @@ fn unknown_column(table: &TableDescriptor, name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_COLUMN, message)
 }
 
-fn place_of(table: &TableDescriptor, name: &str) -> SqlResult<usize> {
+/// The position of a visible column. 42703.
+pub fn place_of(table: &TableDescriptor, name: &str) -> SqlResult<usize> {
     table.position(name).filter(|at| !table.columns[*at].hidden).ok_or_else(|| unknown_column(table, name))
 }
 
@@ -74,8 +75,19 @@ impl Altering<'_> {
         table: &Table,
         operation: &AlterTableOperation,
     ) -> SqlResult<Vec<SqlError>> {
-        let notices = self.change_table(pending, table, operation).await?;
+        let mut notices = self.change_table(pending, table, operation).await?;
         object::follow(pending, table)?;
+        let (kind, name, behavior) = match operation {
+            AlterTableOperation::DropConstraint { name, drop_behavior, .. } => {
+                (["constraint", "on"], name, drop_behavior)
+            }
+            AlterTableOperation::DropColumn { column_names, drop_behavior, .. } if let [name] = &column_names[..] => {
+                (["column", "of"], name, drop_behavior)
+            }
+            _ => return Ok(notices),
+        };
+        let what = format!("{} {} {} table {}", kind[0], folded(name), kind[1], table.name);
+        notices.extend(object::drop_broken(pending, table.id, &what, is_cascade(behavior.as_ref()))?);
         Ok(notices)
     }
 
@@ -126,9 +138,6 @@ impl Altering<'_> {
                 let row_security = matches!(operation, AlterTableOperation::EnableRowLevelSecurity);
                 let version = table.version + 1;
                 pending.put(Arc::new(TableDescriptor { row_security, version, ..(**table).clone() }));
-            }
-            AlterTableOperation::DisableTrigger { name } | AlterTableOperation::EnableTrigger { name } => {
-                switch_triggers(pending, table, (name, operation))?;
             }
             AlterTableOperation::ForceRowLevelSecurity => force_row_security(pending, table, true),
             AlterTableOperation::NoForceRowLevelSecurity => force_row_security(pending, table, false),
@@ -187,7 +196,7 @@ impl Altering<'_> {
         }
         for said in checks {
             let table = now(pending)?;
-            constraint::add_check(self.gateway, pending, &table, said, self.alone).await?;
+            constraint::add_check(self.gateway, pending, &table, said, (false, self.alone)).await?;
         }
         for said in references {
             let table = now(pending)?;
@@ -218,6 +227,11 @@ impl Altering<'_> {
         };
         let source = match (source, new.columns[at].default.clone()) {
             (Some(source), _) => Some(source),
+            // The domain's default and constraints apply to each row.
+            (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
+                let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
+                Some(Source::Computed(Scalar::General(Arc::new(default))))
+            }
             (None, None) => None,
             (None, Some(text)) => {
                 let scalar = default::compile(&text, &new.columns[at], &new.family.callable)?;
@@ -302,6 +316,7 @@ impl Altering<'_> {
             }
             Err(error) => return Err(error),
         };
+        check_not_generating(table, name, "drop", SqlState::DEPENDENT_OBJECTS_STILL_EXIST)?;
         let gone: Vec<u32> = table
             .indexes
             .iter()
@@ -373,6 +388,12 @@ impl Altering<'_> {
                 is_identity(table, name).with_hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead.")
             );
         }
+        if of_default && column.generated.is_some() {
+            return Err(SqlError::syntax(format!(
+                "column \"{name}\" of relation \"{}\" is a generated column",
+                table.name
+            )));
+        }
         match operation {
             AlterColumnOperation::SetNotNull if !column.nullable => return Ok(()),
             AlterColumnOperation::SetNotNull => {
@@ -430,6 +451,12 @@ impl Altering<'_> {
         if from == to && using.is_none() {
             return Ok(());
         }
+        check_not_generating(table, &table.columns[at].name, "alter type of", SqlState::FEATURE_NOT_SUPPORTED)?;
+        let column = &table.columns[at];
+        if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
+            super::sequence::set_options(self.gateway.client(), pending, &drawn, &format!("AS {}", to.sql_name()))
+                .await?;
+        }
         if let Some(user) = object::users_of_column(pending, table, at)?.first() {
             return Err(in_use(table, at, user, &pending.catalog)?);
         }
@@ -463,7 +490,7 @@ impl Altering<'_> {
         }
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
         sources[at] = Source::Computed(Scalar::General(Arc::new(converted)));
-        let checks = new.checks.iter().map(|check| Check::new(&new, check)).collect();
+        let checks = new.checks.iter().filter(|check| !check.not_valid).map(|check| Check::new(&new, check)).collect();
         let change = Rewrite { new, sources, checks, now_us: self.now_us, what: "ALTER COLUMN TYPE" };
         rewrite(self.gateway, pending, table, change, self.alone).await
     }
@@ -480,6 +507,16 @@ fn keys_on_column(
     let keys = through.flat_map(|index| foreign_key::on_table(&pending.catalog, table, Some(index)));
     let goes = |id: u32| table.foreign_keys.iter().any(|key| key.id == id && key.columns.contains(&at));
     keys.filter(|(child, id, _)| child.id != table.id || !goes(*id)).collect()
+}
+
+/// Refuses a change of a column that a generated column reads.
+fn check_not_generating(table: &TableDescriptor, name: &str, verb: &str, state: SqlState) -> SqlResult<()> {
+    let reads = |text: &str| check::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
+    match table.columns.iter().find(|column| column.generated.as_deref().is_some_and(reads)) {
+        Some(generated) => Err(SqlError::new(state, format!("cannot {verb} a column used by a generated column"))
+            .with_detail(format!("Column \"{name}\" is used by generated column \"{}\".", generated.name))),
+        None => Ok(()),
+    }
 }
 
 fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
@@ -560,7 +597,7 @@ fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
 }
 
 fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
-    let at = place_of(table, old)?;
+    let at = place_of(table, old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
     if table.position(&name).is_some() {
         let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
@@ -572,7 +609,13 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
         let keys = index.keys.iter_mut().map(|key| &mut key.expr);
         keys.chain(&mut index.predicate)
     });
-    for text in checks.chain(generated).chain(keys) {
+    // A partition key reads like a call: `RANGE (a, b)`.
+    let partitions = new
+        .family
+        .partitioned_by
+        .iter_mut()
+        .chain(new.family.partition.iter_mut().map(|partition| &mut partition.constraint));
+    for text in checks.chain(generated).chain(keys).chain(partitions) {
         let Some(mut expr) = check::parsed(text) else { continue };
         rename_in(&mut expr, old, &name);
         *text = expr.to_string();
@@ -590,7 +633,7 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
 }
 
 /// Expressions name a column as it is called from now on.
-fn rename_in(tree: &mut impl VisitMut, old: &str, name: &str) {
+pub fn rename_in(tree: &mut impl VisitMut, old: &str, name: &str) {
     let now = match quoted(name) == name {
         true => Ident::new(name),
         false => Ident::with_quote('"', name),
@@ -624,35 +667,6 @@ fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: Stri
     })?;
     *found = name;
     pending.put(Arc::new(new));
-    Ok(())
-}
-
-/// ENABLE and DISABLE TRIGGER: one, or all.
-fn switch_triggers(
-    pending: &mut Pending,
-    table: &Table,
-    (name, operation): (&Ident, &AlterTableOperation),
-) -> SqlResult<()> {
-    let wanted = folded(name);
-    let all = name.quote_style.is_none() && ["all", "user"].contains(&wanted.as_str());
-    let is_own = |object: &&Object| object.kind == ObjectKind::Trigger && object.tables.contains(&table.id);
-    let own = pending.catalog.objects().filter(is_own);
-    let found: Vec<Object> = own.filter(|trigger| all || trigger.name == wanted).cloned().collect();
-    if found.is_empty() && !all {
-        let message = format!("trigger \"{wanted}\" for table \"{}\" does not exist", table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-    }
-    let verb = if matches!(operation, AlterTableOperation::EnableTrigger { .. }) { "ENABLE" } else { "DISABLE" };
-    for trigger in found {
-        let table = format!("{}.{}", quoted(&table.schema), quoted(&table.name));
-        let text = format!("ALTER TABLE {table} {verb} TRIGGER {}", quoted(&trigger.name));
-        let mut new = (*trigger).clone();
-        // The last word counts.
-        new.statements.retain(|statement| !statement.starts_with("ALTER TABLE "));
-        new.statements.push(text);
-        new.version += 1;
-        pending.put_object(Arc::new(new));
-    }
     Ok(())
 }
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    AlterTable, AlterTableOperation, ColumnDef, ColumnOption, ForeignKeyConstraint, ObjectName, ObjectType, Statement,
-    TableConstraint, Truncate, TruncateIdentityOption,
+    AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption, DataType, ForeignKeyConstraint,
+    ObjectName, ObjectType, Statement, TableConstraint, Truncate, TruncateIdentityOption,
 };
-use pg::{DatabaseStatement, Defined, FamilyChange, ObjectKind, authority::Authority};
+use pg::{DatabaseStatement, Defined, ObjectKind, authority::Authority};
 
 use super::{Pending, database, locks};
 use crate::{
@@ -98,14 +98,20 @@ fn alter_table(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
     alter.operations.iter().try_for_each(|operation| match operation {
         AlterTableOperation::AddConstraint { constraint: definition, .. } => constraint(catalog, definition),
         AlterTableOperation::AddColumn { column_def, .. } => column(catalog, column_def),
+        AlterTableOperation::AlterColumn { op: AlterColumnOperation::SetDataType { data_type, .. }, .. } => {
+            column_type(catalog, data_type)
+        }
         _ => Ok(()),
     })
 }
 
+fn column_type(catalog: &CatalogSnapshot, data_type: &DataType) -> SqlResult<()> {
+    let of_type = type_names::column_type(data_type).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
+    of_type.iter().filter(|found| found.class == Class::Type).try_for_each(|found| catalog.check(found, acl::USAGE))
+}
+
 fn column(catalog: &CatalogSnapshot, definition: &ColumnDef) -> SqlResult<()> {
-    let of_type =
-        type_names::column_type(&definition.data_type).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
-    of_type.iter().filter(|found| found.class == Class::Type).try_for_each(|found| catalog.check(found, acl::USAGE))?;
+    column_type(catalog, &definition.data_type)?;
     definition.options.iter().try_for_each(|option| match &option.option {
         ColumnOption::ForeignKey(key) => references(catalog, key),
         _ => Ok(()),
@@ -123,10 +129,13 @@ fn references(catalog: &CatalogSnapshot, key: &ForeignKeyConstraint) -> SqlResul
 }
 
 /// ATTACH PARTITION, INHERIT, SET SCHEMA and their kin: the user must own both sides.
-pub fn family(catalog: &CatalogSnapshot, alter: &pg::AlterFamily) -> SqlResult<()> {
-    let class = if alter.change == FamilyChange::AttachIndex { Class::Index } else { Class::Table };
-    let mut sides = [&alter.table, &alter.other].into_iter().filter_map(|name| named(catalog, class, name));
-    sides.try_for_each(|side| catalog.check_owner(&side))
+pub fn action(catalog: &CatalogSnapshot, action: &pg::TableAction) -> SqlResult<()> {
+    let relation = |name| named(catalog, Class::Table, name).or_else(|| named(catalog, Class::Index, name));
+    [Some(&action.table), action.change.other()]
+        .into_iter()
+        .flatten()
+        .filter_map(relation)
+        .try_for_each(|side| catalog.check_owner(&side))
 }
 
 /// A statement about a database.

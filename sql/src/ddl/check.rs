@@ -7,7 +7,7 @@ use std::{
 };
 
 use datafusion::sql::sqlparser::{
-    ast::{BinaryOperator, Expr, Ident, UnaryOperator, visit_expressions},
+    ast::{BinaryOperator, CheckConstraint, Expr, Ident, UnaryOperator, visit_expressions},
     dialect::PostgreSqlDialect,
     parser::Parser,
 };
@@ -30,6 +30,19 @@ pub struct Said {
     pub name: Option<String>,
     /// What must not be false.
     pub expr: Expr,
+    /// NO INHERIT.
+    pub no_inherit: bool,
+}
+
+impl Said {
+    /// Reads one. `name` is what a column's definition calls it.
+    pub fn new(check: &CheckConstraint, name: Option<String>) -> Self {
+        Said {
+            name: name.or_else(|| check.name.as_ref().map(folded)),
+            expr: (*check.expr).clone(),
+            no_inherit: check.no_inherit,
+        }
+    }
 }
 
 /// A compiled constraint.
@@ -83,7 +96,7 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken)
         }
     };
-    Ok(CheckDescriptor { id, name, expr: said.expr.to_string() })
+    Ok(CheckDescriptor { id, name, expr: said.expr.to_string(), not_valid: false, no_inherit: said.no_inherit })
 }
 
 /// A constraint's expression as the descriptor keeps it.

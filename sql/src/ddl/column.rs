@@ -110,7 +110,7 @@ impl Definition {
             ColumnOption::ForeignKey(key) => {
                 self.references.push(foreign_key::read(key, Some(&self.column.name), named)?);
             }
-            ColumnOption::Check(check) => self.checks.push(Said { name: named, expr: (*check.expr).clone() }),
+            ColumnOption::Check(check) => self.checks.push(Said::new(check, named)),
             ColumnOption::Generated { generated_as, sequence_options, generation_expr: None, .. } => {
                 self.identity(*generated_as, sequence_options.as_deref().unwrap_or_default())?;
             }

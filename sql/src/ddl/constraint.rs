@@ -2,16 +2,23 @@
 
 use std::{sync::Arc, time::Duration};
 
-use datafusion::sql::sqlparser::ast::TableConstraint;
+use datafusion::sql::sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
 use kv::Txn;
 
 use super::{
     Pending,
     check::{self, Check},
+    create_table::Key,
     foreign_key, index, primary_key, validate,
 };
 use crate::{
-    catalog::{Table, TableDescriptor, descriptor::PRIMARY_INDEX, store, store::rows_of},
+    catalog::{
+        Table, TableDescriptor,
+        descriptor::{CheckDescriptor, PRIMARY_INDEX},
+        foreign_key::Deferral,
+        store,
+        store::rows_of,
+    },
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::folded,
@@ -70,13 +77,89 @@ pub async fn add(
             let said = foreign_key::read(key, None, None)?;
             foreign_key::add(gateway, pending, table, &said, (not_valid, alone)).await
         }
-        TableConstraint::Check(_) if not_valid => Err(SqlError::unsupported("a CHECK constraint NOT VALID")),
         TableConstraint::Check(said) => {
-            let said = check::Said { name: said.name.as_ref().map(folded), expr: (*said.expr).clone() };
-            add_check(gateway, pending, table, said, alone).await
+            add_check(gateway, pending, table, check::Said::new(said, None), (not_valid, alone)).await
         }
-        _ => Err(SqlError::unsupported("this table constraint")),
+        TableConstraint::PrimaryKeyUsingIndex(said) => add_using(gateway, pending, table, (said, true), alone).await,
+        TableConstraint::UniqueUsingIndex(said) => add_using(gateway, pending, table, (said, false), alone).await,
+        _ => Err(SqlError::unsupported("an EXCLUDE constraint")),
     }
+}
+
+/// ADD … USING INDEX. A primary key rewrites the table, and a deferrable constraint builds the index anew.
+async fn add_using(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    (said, primary): (&ConstraintUsingIndex, bool),
+    alone: &Alone,
+) -> SqlResult<()> {
+    let (old, deferral) = (folded(&said.index_name), foreign_key::deferral(said.characteristics.as_ref())?);
+    let name = said.name.as_ref().map_or_else(|| old.clone(), folded);
+    let unfit = |message: String| {
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("Cannot create a primary key or unique constraint using such an index."))
+    };
+    let found = match table.public_indexes().find(|index| index.name == old) {
+        _ if table.family.partitioned_by.is_some() => {
+            return Err(SqlError::unsupported("USING INDEX on a partitioned table"));
+        }
+        _ if !table.has_index(&old) => {
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
+        }
+        _ if table.has_constraint(&old) => {
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{old}\" is already associated with a constraint"),
+            ));
+        }
+        Some(index) if !index.unique => return unfit(format!("\"{old}\" is not a unique index")),
+        Some(index) if index.columns.iter().all(|column| !column.descending && !column.nulls_first) => index,
+        _ => return unfit(format!("index \"{old}\" is not a valid index of all rows by plain columns")),
+    };
+    if name != old && (pending.catalog.has_relation(&table.schema, &name) || table.has_constraint(&name)) {
+        return Err(store::duplicate_relation(&name));
+    }
+    if !primary && deferral == Deferral::Never {
+        let mut new = foreign_key::next(table);
+        new.indexes
+            .iter_mut()
+            .filter(|index| index.id == found.id)
+            .for_each(|index| (index.constraint, index.name) = (true, name.clone()));
+        pending.put(Arc::new(new));
+        return Ok(());
+    }
+    if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
+        return Err(SqlError::unsupported("such a constraint USING an index that foreign keys use"));
+    }
+    index::remove(pending, table, found.id);
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
+    if primary {
+        return primary_key::add_key(gateway, pending, &table, Key { name, columns, deferral }, alone).await;
+    }
+    index::add(
+        gateway,
+        pending,
+        &table,
+        index::Unique { name, columns, nulls_distinct: found.nulls_distinct, deferral, primary },
+        alone,
+    )
+    .await
+}
+
+/// 23514 for a row that breaks a CHECK.
+async fn check_rows(
+    gateway: &Gateway,
+    pending: &Pending,
+    table: &Table,
+    (check, alone): (&CheckDescriptor, &Alone),
+) -> SqlResult<()> {
+    let reader = alone.reader(gateway, &[table], "a CHECK constraint").await?;
+    alone
+        .guard
+        .run(validate::check(&reader, table, &Check::new(&pending.catalog.saying(table, &check.expr), check)))
+        .await
 }
 
 pub(super) async fn add_check(
@@ -84,14 +167,14 @@ pub(super) async fn add_check(
     pending: &mut Pending,
     table: &Table,
     said: check::Said,
-    alone: &Alone,
+    (not_valid, alone): (bool, &Alone),
 ) -> SqlResult<()> {
     let id = store::allocate_ids(gateway.client(), 1).await?;
     let taken: Vec<String> = names_of(table);
-    let described = check::described(&pending.catalog, table, said, id, &taken)?;
-    let reader = alone.reader(gateway, &[table], "a CHECK constraint").await?;
-    let check = Check::new(&pending.catalog.saying(table, &described.expr), &described);
-    alone.guard.run(validate::check(&reader, table, &check)).await?;
+    let described = CheckDescriptor { not_valid, ..check::described(&pending.catalog, table, said, id, &taken)? };
+    if !not_valid {
+        check_rows(gateway, pending, table, (&described, alone)).await?;
+    }
     let mut new = foreign_key::next(table);
     new.checks.push(described);
     new.checks.sort_by(|a, b| a.name.cmp(&b.name));
@@ -118,7 +201,13 @@ pub async fn validate(
     (name, alone): (&str, &Alone),
 ) -> SqlResult<()> {
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
-        if table.checks.iter().any(|check| check.name == name) {
+        if let Some(at) = table.checks.iter().position(|check| check.name == name) {
+            if table.checks[at].not_valid {
+                check_rows(gateway, pending, table, (&table.checks[at], alone)).await?;
+                let mut new = foreign_key::next(table);
+                new.checks[at].not_valid = false;
+                pending.put(Arc::new(new));
+            }
             return Ok(());
         }
         if table.has_constraint(name) {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    CreateTable, CreateTableOptions, Expr, OnCommit, PrimaryKeyConstraint, SqlOption, Statement, TableConstraint,
+    self, ColumnOption, CreateTable, CreateTableOptions, Expr, PrimaryKeyConstraint, SqlOption, Statement,
+    TableConstraint,
 };
 
 use super::{
@@ -17,6 +18,7 @@ use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
         descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
+        family::OnCommit,
         foreign_key::Deferral,
         sequence::Owner,
         store,
@@ -47,6 +49,17 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
     let mut design = describe(create, (schema, name.name), &pending.catalog)?;
+    design.table.family.on_commit = match create.on_commit {
+        Some(_) if !design.table.is_temporary() => {
+            return Err(SqlError::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                "ON COMMIT can only be used on temporary tables",
+            ));
+        }
+        Some(ast::OnCommit::DeleteRows) => OnCommit::DeleteRows,
+        Some(ast::OnCommit::Drop) => OnCommit::Drop,
+        Some(ast::OnCommit::PreserveRows) | None => OnCommit::PreserveRows,
+    };
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) && pending.catalog.has_relation(&design.table.schema, &usual) {
         // That of a table that had the name before.
@@ -177,6 +190,16 @@ pub fn described(statement: &Statement, catalog: &CatalogSnapshot) -> SqlResult<
     describe(create, name, catalog).map(|design| design.table)
 }
 
+/// The statement makes a table with an identity column or a generated column.
+pub fn generates(statement: &Statement) -> bool {
+    let Statement::CreateTable(create) = statement else { return false };
+    create
+        .columns
+        .iter()
+        .flat_map(|column| &column.options)
+        .any(|said| matches!(said.option, ColumnOption::Generated { .. }))
+}
+
 /// A table, and what is to be made with it.
 struct Design {
     table: TableDescriptor,
@@ -189,7 +212,6 @@ struct Design {
 
 fn check_clauses(create: &CreateTable) -> SqlResult<()> {
     let waits = [
-        (matches!(create.on_commit, Some(OnCommit::DeleteRows | OnCommit::Drop)), "ON COMMIT DROP or DELETE ROWS"),
         (create.query.is_some(), "CREATE TABLE AS"),
         (create.like.is_some(), "CREATE TABLE LIKE"),
         (create.inherits.is_some(), "INHERITS"),
@@ -264,9 +286,7 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
             }
             TableConstraint::Unique(unique) => uniques.push(index::read_unique(unique, &columns)?),
             TableConstraint::ForeignKey(key) => references.push(foreign_key::read(key, None, None)?),
-            TableConstraint::Check(check) => {
-                checks.push(Said { name: check.name.as_ref().map(folded), expr: (*check.expr).clone() });
-            }
+            TableConstraint::Check(check) => checks.push(Said::new(check, None)),
             _ => return Err(SqlError::unsupported("this table constraint")),
         }
     }

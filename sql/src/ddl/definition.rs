@@ -53,21 +53,16 @@ pub fn of_table(snapshot: &Arc<CatalogSnapshot>, table: &Table, like: &Like, new
         all.columns.push((column.name.clone(), text));
     }
     if like.constraints {
-        let check = |name: &str, expr: &str| format!("CONSTRAINT {} CHECK ({expr})", quoted(name));
-        all.constraints.extend(table.checks.iter().map(|known| check(&known.name, &known.expr)));
+        for check in &table.checks {
+            let no_inherit = if check.no_inherit { " NO INHERIT" } else { "" };
+            all.constraints.push(format!("CONSTRAINT {} CHECK ({}){no_inherit}", quoted(&check.name), check.expr));
+        }
     }
     if like.indexes {
         all.constraints.extend(table.primary_key.iter().map(|_| functions::primary_key_definition(table)));
         let constraints = table.indexes.iter().filter(|index| index.constraint);
         all.constraints.extend(constraints.map(|index| functions::unique_definition(table, index)));
-        let plain = table.indexes.iter().filter(|index| !index.constraint);
-        let plain = plain.map(|index| (index.unique, functions::index_definition(table, index)));
-        let special = table.special_indexes.iter().map(|index| (index.unique, index.definition.clone()));
-        for (unique, definition) in plain.chain(special) {
-            // The new index gets a name of its own.
-            let Some((_, what)) = definition.split_once(" USING ") else { continue };
-            all.after.push(format!("CREATE {}INDEX ON {new} USING {what}", if unique { "UNIQUE " } else { "" }));
-        }
+        all.after.extend(indexes(table, new));
     }
     if like.comments {
         let said = made::descriptions(snapshot);
@@ -79,6 +74,18 @@ pub fn of_table(snapshot: &Arc<CatalogSnapshot>, table: &Table, like: &Like, new
         }
     }
     all
+}
+
+/// The statements that give the table `new` the indexes of `table` that are no constraints. The new indexes get names of their own.
+pub fn indexes(table: &Table, new: &str) -> Vec<String> {
+    let plain = table.indexes.iter().filter(|index| !index.constraint);
+    let plain = plain.map(|index| (index.unique, functions::index_definition(table, index)));
+    let special = table.special_indexes.iter().map(|index| (index.unique, index.definition.clone()));
+    let statement = |(unique, definition): (bool, String)| {
+        let (_, what) = definition.split_once(" USING ")?;
+        Some(format!("CREATE {}INDEX ON {new} USING {what}", if unique { "UNIQUE " } else { "" }))
+    };
+    plain.chain(special).filter_map(statement).collect()
 }
 
 /// Where a column's values come from.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{
     ColumnDef, ColumnOption, CreateIndex, CreateTable, Ident, ObjectName, Statement, TableConstraint,
 };
-use pg::{AlterFamily, FamilyChange, Like, Shown, TableName};
+use pg::{Like, Shown, TableName};
 
 use super::{Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, index, validate};
 use crate::{
@@ -52,10 +52,6 @@ fn not_partitioned(what: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
 }
 
-fn not_yet<T>(what: &str) -> SqlResult<T> {
-    Err(SqlError::unsupported(what))
-}
-
 /// Runs such a CREATE TABLE; its notices.
 pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Vec<SqlError>> {
     let named = create.inherits.iter().flatten().chain(&create.partition_of);
@@ -76,8 +72,14 @@ pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTabl
         let bound = create.for_values.as_ref().map(ToString::to_string);
         enter(place, pending, (&table, true), &parents, bound.as_deref()).await?;
     }
-    for text in after {
-        let Command::Sql(statement) = parse_one(&text)? else { continue };
+    notices.extend(create_indexes(place, pending, &after).await?);
+    Ok(notices)
+}
+
+async fn create_indexes(place: Place<'_>, pending: &mut Pending, statements: &[String]) -> SqlResult<Vec<SqlError>> {
+    let mut notices = Vec::new();
+    for text in statements {
+        let Command::Sql(statement) = parse_one(text)? else { continue };
         if let Statement::CreateIndex(create) = &*statement {
             notices.extend(index::create(place.gateway, pending, create, place.alone).await?);
         }
@@ -91,20 +93,19 @@ fn resolved(pending: &Pending, name: &ObjectName) -> SqlResult<Table> {
 }
 
 fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
-    let wrong = |message: String| Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
     for parent in parents {
         let (name, is_partitioned) = (&parent.name, parent.family.partitioned_by.is_some());
         match create.partition_of.is_some() {
             true if !is_partitioned => return Err(not_partitioned(format!("\"{name}\""))),
-            false if is_partitioned => return wrong(format!("cannot inherit from partitioned table \"{name}\"")),
+            false if is_partitioned => return wrong_kind(format!("cannot inherit from partitioned table \"{name}\"")),
             false if parent.family.partition.is_some() => {
-                return wrong(format!("cannot inherit from partition \"{name}\""));
+                return wrong_kind(format!("cannot inherit from partition \"{name}\""));
             }
             _ => {}
         }
     }
     if create.partition_by.is_some() && create.inherits.is_some() {
-        return wrong("cannot create partitioned table as inheritance child".to_owned());
+        return wrong_kind("cannot create partitioned table as inheritance child".to_owned());
     }
     Ok(())
 }
@@ -137,9 +138,7 @@ fn heritage(pending: &Pending, create: &CreateTable, parent: &Table) -> SqlResul
         let key = ForeignKeyDescriptor { validated: true, ..key.clone() };
         Some(format!("CONSTRAINT {} {}", quoted(&key.name), key.definition(parent, referenced, true)))
     }));
-    if own.columns.is_empty() {
-        return not_yet("a parent without columns");
-    }
+
     let text = format!("CREATE TABLE parent ({})", own.elements().join(", "));
     match parse_one(&text).map_err(SqlError::without_position)? {
         Command::Sql(statement) => match Arc::unwrap_or_clone(statement) {
@@ -164,7 +163,10 @@ fn written_out(pending: &Pending, create: &CreateTable, parents: &[Table]) -> Sq
         }
         let known =
             |constraint: &TableConstraint| constraints.iter().any(|known| known.to_string() == constraint.to_string());
-        let new: Vec<TableConstraint> = inherited.constraints.iter().filter(|new| !known(new)).cloned().collect();
+        let stays =
+            |constraint: &TableConstraint| matches!(constraint, TableConstraint::Check(check) if check.no_inherit);
+        let new: Vec<TableConstraint> =
+            inherited.constraints.iter().filter(|new| !known(new) && !stays(new)).cloned().collect();
         constraints.extend(new);
     }
     for (said, column) in create.columns.iter().enumerate() {
@@ -244,6 +246,9 @@ fn merged(columns: &mut Vec<ColumnDef>, column: &ColumnDef, what: &str) -> SqlRe
 
 /// A table whose rows will be in partitions. 42P16 and others for a key that it can't have.
 fn partitioned(pending: &mut Pending, table: &Table, by: &str) -> SqlResult<Table> {
+    if !table.family.referrers.is_empty() {
+        return Err(foreign_key::references_partitioned());
+    }
     let mut new = foreign_key::next(table);
     new.family.partitioned_by = Some(by.to_owned());
     new.family.partitioned_by = Some(checked_key(pending, &new)?);
@@ -281,7 +286,7 @@ fn index_named(pending: &Pending, (schema, name): &TableName) -> SqlResult<(Tabl
 }
 
 /// ALTER INDEX … ATTACH PARTITION: an index of a partition that is like one of its table belongs to that one anyway.
-fn attach_index(pending: &Pending, above: &TableName, own: &TableName) -> SqlResult<()> {
+pub fn attach_index(pending: &Pending, above: &TableName, own: &TableName) -> SqlResult<()> {
     let ((parent, above_id), (table, own_id)) = (index_named(pending, above)?, index_named(pending, own)?);
     let cannot = |state, detail: String| {
         let message = format!("cannot attach index \"{}\" as a partition of index \"{}\"", own.1, above.1);
@@ -342,6 +347,26 @@ async fn enter(
     parents: &[Table],
     bound: Option<&str>,
 ) -> SqlResult<()> {
+    for parent in parents {
+        let (name, verb) = (&parent.name, if is_new { "create" } else { "attach" });
+        match (table.is_temporary(), parent.is_temporary(), bound) {
+            (true, false, Some(_)) => {
+                return wrong_kind(format!(
+                    "cannot {verb} a temporary relation as partition of permanent relation \"{name}\""
+                ));
+            }
+            (false, true, Some(_)) => {
+                return wrong_kind(format!(
+                    "cannot {verb} a permanent relation as partition of temporary relation \"{name}\""
+                ));
+            }
+            (false, true, None) => return wrong_kind(format!("cannot inherit from temporary relation \"{name}\"")),
+            _ if table.family.materialized.or(parent.family.materialized).is_some() => {
+                return wrong_kind("a materialized view takes no part in inheritance");
+            }
+            _ => {}
+        }
+    }
     let mut new = foreign_key::next(table);
     new.family.parents.extend(parents.iter().map(|parent| parent.id));
     if bound.is_some() {
@@ -397,7 +422,7 @@ async fn check_rows(place: Place<'_>, pending: &Pending, id: u32, attached: bool
     let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
     let Some(partition) = &table.family.partition else { return Ok(()) };
     let reader = place.alone.reader(place.gateway, &[table], "ATTACH PARTITION").await?;
-    let check = CheckDescriptor { id: 0, name: String::new(), expr: partition.constraint.clone() };
+    let check = CheckDescriptor::unnamed(partition.constraint.clone());
     let checked = place.alone.guard.run(validate::check(&reader, table, &Check::new(table, &check))).await;
     checked.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {
@@ -437,74 +462,97 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
     Ok(())
 }
 
-/// ATTACH and DETACH PARTITION, INHERIT, NO INHERIT, SET SCHEMA; notices.
-pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterFamily) -> SqlResult<Vec<SqlError>> {
-    let find = |name: &TableName| match alter.change {
-        FamilyChange::AttachIndex => index_named(pending, name).map(|(table, _)| table),
-        _ => pending.catalog.resolve(name.0.as_deref(), &name.1).cloned(),
-    };
-    let table = match find(&alter.table) {
-        Err(_) if alter.if_exists => {
-            return Ok(vec![notice(format!("relation \"{}\" does not exist, skipping", alter.table.1))]);
-        }
-        other => other?,
-    };
-    let other = find(&alter.other)?;
-    let is_partitioned = || match table.family.partitioned_by {
-        Some(_) => Ok(()),
-        None => Err(not_partitioned(format!("table \"{}\"", table.name))),
-    };
-    match &alter.change {
-        FamilyChange::AttachIndex => attach_index(pending, &alter.table, &alter.other)?,
-        FamilyChange::Move(schema) => super::alter::move_table(pending, &table, schema)?,
-        FamilyChange::Attach(bound) => {
-            is_partitioned()?;
-            check_heir(&other, &table, true)?;
-            let missing = keys_missing(&table, &other);
-            enter(place, pending, (&other, false), std::slice::from_ref(&table), Some(bound)).await?;
-            for unique in missing {
-                let Some(other) = pending.catalog.by_id(other.id).cloned() else { continue };
-                index::add(place.gateway, pending, &other, unique, place.alone).await?;
-            }
-        }
-        FamilyChange::Detach => {
-            is_partitioned()?;
-            if !table.family.children.contains(&other.id) {
-                let message = format!("relation \"{}\" is not a partition of relation \"{}\"", other.name, table.name);
-                return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
-            }
-            leave(pending, other.id, Some(table.id))?;
-        }
-        FamilyChange::Inherit => {
-            if table.family.parents.contains(&other.id) {
-                let message = format!("relation \"{}\" would be inherited from more than once", other.name);
-                return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
-            }
-            if pending.catalog.descendants(table.id).iter().any(|below| below.id == other.id) {
-                let detail = format!("\"{}\" is already a child of \"{}\".", other.name, table.name);
-                return Err(
-                    SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail)
-                );
-            }
-            check_heir(&table, &other, false)?;
-            enter(place, pending, (&table, false), &[other], None).await?;
-        }
-        FamilyChange::Disinherit => {
-            if !table.family.parents.contains(&other.id) {
-                let message = format!("relation \"{}\" is not a parent of relation \"{}\"", other.name, table.name);
-                return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
-            }
-            leave(pending, table.id, Some(other.id))?;
-        }
-    }
-    Ok(Vec::new())
+/// 42809.
+fn wrong_kind(message: impl Into<String>) -> SqlResult<()> {
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
 
-/// A table has all columns of the one that it is to belong to, and keeps its constraints. 42804.
-fn check_heir(table: &TableDescriptor, parent: &TableDescriptor, attached: bool) -> SqlResult<()> {
+fn check_partitioned(table: &Table) -> SqlResult<()> {
+    table.family.partitioned_by.as_ref().map(drop).ok_or_else(|| not_partitioned(format!("table \"{}\"", table.name)))
+}
+
+/// ATTACH PARTITION. The partition and its own partitions get the table's indexes and foreign keys.
+pub async fn attach(
+    place: Place<'_>,
+    pending: &mut Pending,
+    (table, partition): (&Table, &Table),
+    bound: &str,
+) -> SqlResult<()> {
+    check_partitioned(table)?;
+    match &partition.family {
+        Family { partition: Some(_), .. } => wrong_kind(format!("\"{}\" is already a partition", partition.name)),
+        family if !family.parents.is_empty() => wrong_kind("cannot attach inheritance child as partition"),
+        Family { partitioned_by: None, children, .. } if !children.is_empty() => {
+            wrong_kind("cannot attach inheritance parent as partition")
+        }
+        _ => check_heir(pending, partition, table),
+    }?;
+    enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
+    for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
+        let now = |pending: &Pending| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
+        for unique in keys_missing(table, &member) {
+            let member = now(pending);
+            index::add(place.gateway, pending, &member, unique, place.alone).await?;
+        }
+        let name = format!("{}.{}", quoted(&member.schema), quoted(&member.name));
+        let (mut wanted, own) = (definition::indexes(table, &name), definition::indexes(&member, &name));
+        wanted.retain(|statement| !own.contains(statement));
+        create_indexes(place, pending, &wanted).await?;
+        check_keys(pending, member.id)?;
+        for key in &table.foreign_keys {
+            let member = now(pending);
+            foreign_key::inherit(place.gateway, pending, (&member, table), key, place.alone).await?;
+        }
+    }
+    Ok(())
+}
+
+/// DETACH PARTITION.
+pub fn detach(pending: &mut Pending, table: &Table, partition: &Table) -> SqlResult<()> {
+    check_partitioned(table)?;
+    if !table.family.children.contains(&partition.id) {
+        let message = format!("relation \"{}\" is not a partition of relation \"{}\"", partition.name, table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
+    }
+    leave(pending, partition.id, Some(table.id))
+}
+
+/// INHERIT.
+pub async fn inherit(place: Place<'_>, pending: &mut Pending, table: &Table, parent: &Table) -> SqlResult<()> {
+    match (&table.family, &parent.family) {
+        (Family { partition: Some(_), .. }, _) => wrong_kind("cannot change inheritance of a partition"),
+        (Family { partitioned_by: Some(_), .. }, _) => wrong_kind("cannot change inheritance of partitioned table"),
+        (_, Family { partitioned_by: Some(_), .. }) => {
+            wrong_kind(format!("cannot inherit from partitioned table \"{}\"", parent.name))
+        }
+        (_, Family { partition: Some(_), .. }) => wrong_kind("cannot inherit from a partition"),
+        (family, _) if family.parents.contains(&parent.id) => {
+            let message = format!("relation \"{}\" would be inherited from more than once", parent.name);
+            Err(SqlError::new(SqlState::DUPLICATE_TABLE, message))
+        }
+        _ => check_heir(pending, table, parent),
+    }?;
+    enter(place, pending, (table, false), std::slice::from_ref(parent), None).await
+}
+
+/// NO INHERIT.
+pub fn disinherit(pending: &mut Pending, table: &Table, parent: &Table) -> SqlResult<()> {
+    if table.family.partition.is_some() {
+        return wrong_kind("cannot change inheritance of a partition");
+    }
+    if !table.family.parents.contains(&parent.id) {
+        let message = format!("relation \"{}\" is not a parent of relation \"{}\"", parent.name, table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
+    }
+    leave(pending, table.id, Some(parent.id))
+}
+
+/// A table has all columns and constraints of its new parent (42804), and is not above that parent (42P07).
+fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
-    if attached && table.family.partition.is_some() {
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is already a partition", table.name)));
+    if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
+        let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
     for (_, column) in parent.visible() {
         let Some(own) = table.position(&column.name).map(|at| &table.columns[at]) else {
@@ -514,11 +562,15 @@ fn check_heir(table: &TableDescriptor, parent: &TableDescriptor, attached: bool)
             let (table, name) = (&table.name, &column.name);
             return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
         }
+        if own.generated.is_none() && column.generated.is_some() {
+            return wrong(format!("column \"{}\" in child table must be a generated column", column.name));
+        }
         if own.nullable && !column.nullable {
             return wrong(format!("column \"{}\" in child table must be marked NOT NULL", column.name));
         }
     }
-    match parent.checks.iter().find(|check| !table.checks.iter().any(|own| own.name == check.name)) {
+    match parent.checks.iter().find(|check| !check.no_inherit && !table.checks.iter().any(|own| own.name == check.name))
+    {
         Some(missing) => wrong(format!("child table is missing constraint \"{}\"", missing.name)),
         None => Ok(()),
     }

@@ -132,12 +132,19 @@ pub fn described(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     }
-    let name = named(catalog, child, said, &columns, taken)?;
+    let name = named(catalog, child, said.name.as_ref(), &columns, taken)?;
     for (own, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *own), (parent, *other))?;
     }
     if parent.family.partitioned_by.is_some() {
-        return Err(SqlError::unsupported("a foreign key that references a partitioned table"));
+        return Err(references_partitioned());
+    }
+    if child.is_temporary() != parent.is_temporary() {
+        let kind = if child.is_temporary() { "temporary" } else { "permanent" };
+        return Err(SqlError::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
     }
     Ok(ForeignKeyDescriptor {
         id,
@@ -152,6 +159,11 @@ pub fn described(
         deferral: said.deferral,
         validated: true,
     })
+}
+
+/// 0A000.
+pub fn references_partitioned() -> SqlError {
+    SqlError::unsupported("a foreign key that references a partitioned table")
 }
 
 fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
@@ -198,11 +210,11 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
 fn named(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
-    said: &Said,
+    said: Option<&String>,
     columns: &[usize],
     taken: &[String],
 ) -> SqlResult<String> {
-    match &said.name {
+    match said {
         Some(name) if child.has_constraint(name) || taken.contains(name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
             Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
@@ -213,6 +225,7 @@ fn named(
             let same_schema = catalog.tables().filter(|table| table.schema == child.schema);
             taken.extend(same_schema.flat_map(|table| &table.foreign_keys).map(|key| key.name.clone()));
             taken.extend(child.checks.iter().map(|check| check.name.clone()));
+            taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
             Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
         }
     }
@@ -263,13 +276,43 @@ pub async fn add(
     (unchecked, alone): (bool, &Alone),
 ) -> SqlResult<()> {
     let id = store::allocate_ids(gateway.client(), 1).await?;
-    let mut key = described(&pending.catalog, child, said, id, &[])?;
-    if !unchecked {
+    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
+    put(gateway, pending, child, key, alone).await
+}
+
+/// Gives a partition a foreign key of its table, unless it has one like it. 23503.
+pub async fn inherit(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    (partition, table): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    alone: &Alone,
+) -> SqlResult<()> {
+    if partition.foreign_keys.iter().any(|own| own.validated && own.is_like((partition, table), key)) {
+        return Ok(());
+    }
+    let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
+    let name = match partition.has_constraint(&key.name) {
+        true => named(&pending.catalog, partition, None, &columns, &[])?,
+        false => key.name.clone(),
+    };
+    let id = store::allocate_ids(gateway.client(), 1).await?;
+    put(gateway, pending, partition, ForeignKeyDescriptor { id, name, columns, ..key.clone() }, alone).await
+}
+
+async fn put(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    child: &Table,
+    key: ForeignKeyDescriptor,
+    alone: &Alone,
+) -> SqlResult<()> {
+    if key.validated {
         let parent = pending.catalog.by_id(key.parent).map_or_else(|| Arc::clone(child), Arc::clone);
         let reader = alone.reader(gateway, &[child, &parent], "a FOREIGN KEY constraint").await?;
         super::validate::foreign_key(&reader, child, &parent, &key).await?;
     }
-    key.validated = !unchecked;
+
     let mut new = next(child);
     if key.parent == child.id && !new.family.referrers.contains(&child.id) {
         new.family.referrers.push(child.id);

@@ -7,6 +7,8 @@ use datafusion::sql::sqlparser::ast::{
     Statement, TableConstraint,
 };
 
+use pg::{TableAction, TableChange};
+
 use super::foreign_key;
 use crate::{
     catalog::{CatalogSnapshot, Table, TableDescriptor},
@@ -46,14 +48,18 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
     locks.found
 }
 
-/// The same of ATTACH PARTITION, INHERIT and their kin: both tables, and the default partition, which gets or gives rows.
-pub fn of_family(alter: &pg::AlterFamily, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+/// The same of an action that the crate `pg` has read.
+pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
-    for (schema, name) in [&alter.table, &alter.other] {
-        if let Ok(table) = catalog.resolve(schema.as_deref(), name) {
-            locks.add(table.id, Mode::AccessExclusive);
-            locks.defaults(table);
+    let find = |(schema, name): &pg::TableName| catalog.resolve(schema.as_deref(), name).ok();
+    match (find(&action.table), &action.change) {
+        (None, _) | (_, TableChange::Hint(_)) => {}
+        (Some(table), TableChange::Switch(..)) => locks.below(table.id, Mode::ShareRowExclusive),
+        (Some(table), change) if let Some(other) = change.other().and_then(find) => {
+            locks.parent(table);
+            locks.below(other.id, Mode::AccessExclusive);
         }
+        (Some(table), _) => locks.below(table.id, Mode::AccessExclusive),
     }
     locks.found
 }
@@ -81,6 +87,13 @@ impl<'a> Locks<'a> {
         Some(table)
     }
 
+    /// A table that gets or loses an heir. Its default partition changes, and the tables that it references get a referrer.
+    fn parent(&mut self, table: &TableDescriptor) {
+        self.add(table.id, Mode::AccessExclusive);
+        self.defaults(table);
+        table.foreign_keys.iter().for_each(|key| self.add(key.parent, Mode::ShareRowExclusive));
+    }
+
     /// The default partition of a table, with all below it.
     fn defaults(&mut self, table: &TableDescriptor) {
         let is_default = |table: &&Table| {
@@ -97,9 +110,7 @@ impl<'a> Locks<'a> {
 
     fn create_table(&mut self, create: &CreateTable) {
         for parent in create.inherits.iter().flatten().chain(&create.partition_of) {
-            if let Some(parent) = self.named(parent, Mode::AccessExclusive) {
-                self.defaults(parent);
-            }
+            self.table(parent).into_iter().for_each(|parent| self.parent(parent));
         }
         let constraints = create.constraints.iter().filter_map(|constraint| match constraint {
             TableConstraint::ForeignKey(key) => Some(&key.foreign_table),

@@ -1,8 +1,11 @@
 //! DROP of kinds of objects that there are none of: views, types, functions, triggers … Tools say it with IF EXISTS before they begin.
 
-use datafusion::sql::sqlparser::ast::{AlterTableOperation, FunctionDesc, ObjectName, ObjectType, Statement};
+use datafusion::sql::sqlparser::ast::{
+    AlterTable, AlterTableOperation, FunctionDesc, ObjectName, ObjectType, Statement,
+};
 
 use crate::{
+    access::Class,
     catalog::CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, folded},
@@ -114,6 +117,22 @@ fn relation_kind(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(&'st
     oids::relation(catalog, &name.shown()).is_ok().then_some(("an index", "DROP INDEX"))
 }
 
+/// ALTER TABLE may rename a view, a sequence or an index, and set a view's defaults and options. Returns the statement for that kind.
+pub fn respelled(catalog: &CatalogSnapshot, alter: &AlterTable) -> Option<String> {
+    use AlterTableOperation::{AlterColumn, RenameColumn, RenameTable, SetOptionsParens};
+    let RelationName { schema, name } = RelationName::new(&alter.name).ok()?;
+    let [operation] = alter.operations.as_slice() else { return None };
+    let kind = match (catalog.securable_relation(&(schema, name)).ok()?.class, operation) {
+        (Class::View, RenameTable { .. } | RenameColumn { .. } | AlterColumn { .. } | SetOptionsParens { .. }) => {
+            "VIEW"
+        }
+        (Class::Sequence, RenameTable { .. }) => "SEQUENCE",
+        (Class::Index, RenameTable { .. }) => "INDEX",
+        _ => return None,
+    };
+    Some(format!("ALTER {kind} {} {operation}", alter.name))
+}
+
 /// ALTER TABLE of a view, sequence or index, which PostgreSQL allows for some changes; `None` when there is no such relation.
 pub fn altered(
     catalog: &CatalogSnapshot,
@@ -125,16 +144,11 @@ pub fn altered(
         return Some(Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)));
     }
     let is_view = pg::oids::object_of(relation).is_some();
-    let (kind, kinds) = match (is_view, catalog.resolve_sequence(name.schema.as_deref(), &name.name).is_ok()) {
-        (true, _) => ("VIEW", "views"),
-        (_, true) => ("SEQUENCE", "sequences"),
-        _ => ("INDEX", "indexes"),
+    let kinds = match (is_view, catalog.resolve_sequence(name.schema.as_deref(), &name.name).is_ok()) {
+        (true, _) => "views",
+        (_, true) => "sequences",
+        _ => "indexes",
     };
-    let renames = |change: &AlterTableOperation| matches!(change, AlterTableOperation::RenameTable { .. });
-    if changes.iter().all(renames) {
-        let error = SqlError::unsupported(format!("ALTER TABLE … RENAME of {kinds}"));
-        return Some(Err(error.with_hint(format!("Use ALTER {kind}."))));
-    }
     let is_keyword = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
     let keywords = |text: &str| text.split(' ').take_while(is_keyword).collect::<Vec<_>>().join(" ");
     let action = match changes.first() {

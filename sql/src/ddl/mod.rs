@@ -15,6 +15,7 @@
 //!
 //! ROLLBACK TO takes up what had been changed at the savepoint, and gives up the table locks since (`restore`).
 
+pub mod action;
 pub mod alter;
 pub mod authorize;
 pub mod borders;
@@ -25,6 +26,7 @@ pub mod create_table;
 pub mod database;
 pub mod default;
 pub mod definition;
+pub mod domain;
 pub mod drop_table;
 pub mod extension;
 pub mod family;

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use pg::{Defined, ObjectKind, oids::object_of};
+use pg::{Defined, ObjectKind};
 
 use super::{Pending, authorize, constraint, extension, family, foreign_key, materialized, policy};
 use crate::{
@@ -15,7 +15,6 @@ use crate::{
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     row_engine::names,
-    types::PgType,
 };
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
@@ -231,7 +230,7 @@ fn check_users(catalog: &CatalogSnapshot, operator: &Object) -> SqlResult<()> {
 }
 
 /// What is made of itself could not be made again. 42P16 for a type, 0A000 for anything else.
-fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
+pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
     for object in changed.iter().filter_map(|id| catalog.object(*id)) {
         let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -255,25 +254,11 @@ fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
 
 /// 0A000 for a type whose values are in rows: they keep the attributes and labels that they were written with.
 fn check_stored(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
-    let is_made_of_it = |pg_type: PgType| {
-        let (mut next, mut seen) = (Vec::from_iter(object_of(pg_type.oid())), BTreeSet::new());
-        while let Some(used) = next.pop() {
-            if used == id {
-                return true;
-            }
-            if seen.insert(used) {
-                next.extend(catalog.object(used).into_iter().flat_map(|object| &object.objects));
-            }
-        }
-        false
-    };
-    for table in catalog.tables() {
-        if let Some((_, column)) = table.visible().find(|(_, column)| is_made_of_it(column.column_type.pg_type)) {
-            let column = format!("column \"{}.{}\"", table.name, column.name);
-            return Err(SqlError::unsupported(format!("other attributes or labels for the type of {column}")));
-        }
-    }
-    Ok(())
+    let Some((table, at)) = super::domain::columns(catalog, id).next() else { return Ok(()) };
+    Err(SqlError::unsupported(format!(
+        "other attributes or labels for the type of column \"{}.{}\"",
+        table.name, table.columns[at].name
+    )))
 }
 
 fn is_replacing(text: &str) -> bool {
@@ -321,8 +306,14 @@ fn without_queries(notice: SqlError, catalog: &CatalogSnapshot) -> SqlError {
     }
 }
 
-/// Tables that go with a schema.
+/// Tables that go with a schema, and materialized views that go with their queries.
 fn drop_tables(pending: &mut Pending, defined: &Defined) -> SqlResult<()> {
+    let queries = defined
+        .dropped
+        .iter()
+        .filter_map(|id| pending.catalog.object(*id))
+        .filter(|object| object.kind == ObjectKind::Query);
+    with_users(&pending.catalog, queries.map(|query| (Arc::clone(query), String::new())).collect())?.drop(pending);
     for id in &defined.dropped_tables {
         let Some(table) = pending.catalog.by_id(*id).cloned() else { continue };
         let keys = foreign_key::on_table(&pending.catalog, &table, None);
@@ -354,8 +345,11 @@ pub struct Users(Vec<(Object, constraint::Dependent)>);
 impl Users {
     /// As messages name them.
     pub fn lines(&self) -> impl Iterator<Item = constraint::Dependent> {
+        let is_of_view =
+            |object: &Object| matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) && object.tables.is_empty();
         // The two conditions of a policy are one line.
-        let mut lines: Vec<_> = self.0.iter().map(|(_, line)| line.clone()).collect();
+        let mut lines: Vec<_> =
+            self.0.iter().filter(|(object, _)| !is_of_view(object)).map(|(_, line)| line.clone()).collect();
         lines.dedup();
         lines.into_iter()
     }
@@ -388,6 +382,47 @@ pub fn with_users(catalog: &CatalogSnapshot, first: Vec<(Object, String)>) -> Sq
         found.push((object, (name, on)));
     }
     Ok(Users(found))
+}
+
+/// Drops the objects that cannot be made any more since `what` of a table has gone. 2BP01 without `cascade`.
+///
+/// No record lists such a dependency. An example is a view that groups by a primary key and shows other columns.
+pub fn drop_broken(pending: &mut Pending, table: u32, what: &str, cascade: bool) -> SqlResult<Vec<SqlError>> {
+    let catalog = Arc::clone(&pending.catalog);
+    let direct: Vec<u32> = catalog.made_of(table).map(|object| object.id).collect();
+    let users =
+        catalog.objects().filter(|object| direct.iter().any(|id| object.id == *id || object.objects.contains(id)));
+    let broken = users.filter(|object| names::about(object.id, &catalog).is_err());
+    let broken = with_users(&catalog, broken.map(|object| (Arc::clone(object), what.to_owned())).collect())?;
+    let lines: Vec<_> = broken.lines().collect();
+    if !lines.is_empty() && !cascade {
+        return Err(constraint::depended_on(what, &lines));
+    }
+    broken.drop(pending);
+    Ok(constraint::cascades(&lines))
+}
+
+/// Fails if the crate `pg` refuses a table that a statement has changed, or the table's views. Later statements would all fail on it.
+pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
+    let catalog = &pending.catalog;
+    for table in &pending.changes.put {
+        let old = before.by_id(table.id);
+        if old.is_some_and(|old| old.columns == table.columns) {
+            continue;
+        }
+        if table
+            .columns
+            .iter()
+            .any(|column| column.generated.is_some() || column.default.as_ref().is_some_and(|text| text.contains('(')))
+        {
+            names::of_table(table, catalog)?;
+        }
+        let types = |table: &Table| table.columns.iter().map(|column| column.column_type).collect::<Vec<_>>();
+        if old.is_some_and(|old| !types(table).starts_with(&types(old))) && catalog.made_of(table.id).next().is_some() {
+            names::all("", catalog)?;
+        }
+    }
+    Ok(())
 }
 
 /// An object as messages name it.

@@ -27,6 +27,18 @@ pub async fn run(client: &Client, pending: &mut Pending, statement: &SequenceSta
     }
 }
 
+/// ALTER SEQUENCE with these options, for the sequence of an identity column.
+pub async fn set_options(
+    client: &Client,
+    pending: &mut Pending,
+    sequence: &SequenceDescriptor,
+    options: &str,
+) -> SqlResult<()> {
+    let text = format!("ALTER SEQUENCE {}.{} {options}", pg::quoted(&sequence.schema), pg::quoted(&sequence.name));
+    let statement = crate::statement::sequence::parse(&text, &text).map_err(SqlError::without_position)?;
+    run(client, pending, &statement.ok_or_else(|| SqlError::internal("no ALTER SEQUENCE"))?).await.map(drop)
+}
+
 async fn create(
     client: &Client,
     pending: &mut Pending,

@@ -6,21 +6,21 @@ use datafusion::sql::sqlparser::ast::{CascadeOption, Truncate, TruncateIdentityO
 
 use super::{Pending, foreign_key, sequence};
 use crate::{
-    catalog::{Table, store},
+    catalog::{CatalogSnapshot, Table, store},
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::RelationName,
 };
 
-/// Truncates tables in `pending`, with notices for those that follow under CASCADE.
-pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &Truncate) -> SqlResult<Vec<SqlError>> {
+/// The tables that a statement empties, with notices for those that follow under CASCADE.
+pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<Table>, Vec<SqlError>)> {
     if truncate.partitions.is_some() {
         return Err(SqlError::syntax("syntax error in TRUNCATE"));
     }
     let mut tables: Vec<Table> = Vec::with_capacity(truncate.table_names.len());
     for target in &truncate.table_names {
         let name = RelationName::new(&target.name)?;
-        let table = pending.catalog.resolve(name.schema.as_deref(), &name.name)?;
+        let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
         if table.family.materialized.is_some() {
             let message = format!("\"{}\" is not a table", table.name);
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
@@ -29,14 +29,20 @@ pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
-        let members = if target.only { vec![table] } else { pending.catalog.descendants(table.id) };
+        let members = if target.only { vec![table] } else { catalog.descendants(table.id) };
         for member in members {
             if !tables.iter().any(|known| known.id == member.id) {
                 tables.push(Arc::clone(member));
             }
         }
     }
-    let notices = followers(pending, &mut tables, matches!(truncate.cascade, Some(CascadeOption::Cascade)))?;
+    let notices = followers(catalog, &mut tables, matches!(truncate.cascade, Some(CascadeOption::Cascade)))?;
+    Ok((tables, notices))
+}
+
+/// Truncates tables in `pending`. Returns the notices.
+pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &Truncate) -> SqlResult<Vec<SqlError>> {
+    let (tables, notices) = tables(&pending.catalog, truncate)?;
     let client = gateway.client();
     for table in tables {
         let mut new = foreign_key::next(&table);
@@ -50,13 +56,13 @@ pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &
 }
 
 /// Adds the tables that reference those that are truncated. 0A000 when they may not follow.
-fn followers(pending: &Pending, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<Vec<SqlError>> {
+fn followers(catalog: &CatalogSnapshot, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<Vec<SqlError>> {
     let mut notices = Vec::new();
     let mut known: BTreeSet<u32> = tables.iter().map(|table| table.id).collect();
     let mut at = 0;
     while let Some(table) = tables.get(at).cloned() {
         at += 1;
-        for (child, _, _) in foreign_key::on_table(&pending.catalog, &table, None) {
+        for (child, _, _) in foreign_key::on_table(catalog, &table, None) {
             if !known.insert(child.id) {
                 continue;
             }

@@ -56,7 +56,7 @@ impl Target {
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
         let checks = table.checks.iter().map(|check| Check::new(&table, check)).collect();
         let partition = table.family.partition.as_ref().map(|partition| {
-            let check = CheckDescriptor { id: 0, name: "partition".into(), expr: partition.constraint.clone() };
+            let check = CheckDescriptor::unnamed(partition.constraint.clone());
             Check::new(&table, &check)
         });
         Target { codec: TableCodec::new(&table), indexes, checks, partition, table }

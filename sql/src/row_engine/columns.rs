@@ -20,6 +20,7 @@ use super::{
     run::{self, Run},
 };
 use crate::{
+    catalog::Table,
     dml::{Target, select_for, streamed::Streamed},
     error::{SqlError, SqlResult},
     keyplan::run::Rows,
@@ -63,7 +64,13 @@ pub async fn by_columns(
     // The names of objects are known to the row engine alone.
     let is_shown = |field: &Field| field.column_type.pg_type.is_shown();
     let shows_names = plan.fields.iter().flatten().any(is_shown);
-    if plan.calls || plan.told.tag.is_some() || reads_system(plan) || shows_names || !part.statement.is_plain() {
+    if plan.calls
+        || plan.has_domain_parameters()
+        || plan.told.tag.is_some()
+        || reads_system(plan)
+        || shows_names
+        || !part.statement.is_plain()
+    {
         return Err(refused());
     }
     let facts = Arc::new(run::facts(plan, work.settings, work.now_us, backend));
@@ -91,7 +98,7 @@ pub async fn by_columns(
         return Err(refused());
     }
     let source = binder::write(&context, &tree, &change.table, New::All)?;
-    let within = Within { sql: Arc::clone(&plan.sql), depth: 0 };
+    let within = Within::client(&plan.sql);
     let parameters = run::parameters(plan, work)?;
     let mut run = Run::new(plan, parameters, work, (backend, super::MAX_BYTES, within), caller);
     run.columns = Some(source);
@@ -149,7 +156,8 @@ async fn stream(
         // Each new row has a partition of its own.
         (_, true) => Ok(None),
         (members, false) => {
-            if tree.relations.len() > 1 || change.moves_rows() {
+            let generates = |(_, member): &(u32, Table)| member.columns.iter().any(|column| column.generated.is_some());
+            if tree.relations.len() > 1 || members.iter().any(generates) || change.moves_rows() {
                 return Err(refused());
             }
             let kept = context.statement.members(tree, 0)?;

@@ -77,8 +77,8 @@ impl Member {
         self.places.iter().map(|at| values::value(&row[*at], columns[*at].column_type)).collect()
     }
 
-    fn triggers<'a, 's>(&'a self, run: &'a Run<'s>, kind: WriteKind, tables: &Tables) -> Triggers<'a, 's> {
-        Triggers { run, change: &self.change, kind, values: Arc::clone(&tables.values) }
+    fn triggers<'a, 's>(&'a self, run: &'a Run<'s>, kind: WriteKind) -> Triggers<'a, 's> {
+        Triggers::new(run, &self.change, kind)
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn insert(
     (tables, work): (&Tables, &Work<'_>),
 ) -> SqlResult<Shown> {
     if named.change.table.family.partitioned_by.is_none() {
-        let triggers = named.triggers(run, WriteKind::Insert, tables);
+        let triggers = named.triggers(run, WriteKind::Insert);
         let rows = write::insert(run, (&named.change, &triggers), &named.target, (tables, work), written).await?;
         return named.shown(rows);
     }
@@ -116,7 +116,7 @@ pub(super) async fn insert(
     let mut shown = Vec::new();
     for (oid, written) in groups {
         let member = Member::of(&named, oid)?;
-        let triggers = member.triggers(run, WriteKind::Insert, tables);
+        let triggers = member.triggers(run, WriteKind::Insert);
         let rows = write::insert(run, (&member.change, &triggers), &member.target, (tables, work), written).await?;
         shown.extend(member.shown(rows)?);
     }
@@ -129,20 +129,20 @@ pub(super) async fn change(run: &Run<'_>, named: Member, (tables, work): (&mut T
     let (groups, moved) = changes(run, &named, (tables, work)).await?;
     let mut shown = Vec::new();
     for Group { member, written, changes } in groups {
-        let triggers = member.triggers(run, kind, tables);
+        let triggers = member.triggers(run, kind);
         let rows = write::replace((run, &triggers), &member.target, (tables, work), (written, changes)).await?;
         shown.extend(member.shown(rows)?);
     }
     // Rows that belong to another partition now: they go, and come there.
     let mut coming = Vec::new();
     for Group { member, written, changes } in moved {
-        let triggers = member.triggers(run, WriteKind::Update, tables);
+        let triggers = member.triggers(run, WriteKind::Update);
         let (written, changes) = triggers.before_changes(&member.target, tables, written, changes).await?;
         let new = changes.iter().map(|change| member.shown_row(&change.row)).collect::<SqlResult<Vec<_>>>()?;
         let written: Vec<Written> = written.into_iter().zip(new).map(|(row, new)| row.with(new)).collect();
         let old: Vec<Written> = written.iter().map(|row| row.clone().with(Vec::new())).collect();
         let gone = write::becoming(WriteKind::Delete, (&member.change, &member.target), tables, &old)?;
-        let triggers = member.triggers(run, WriteKind::Delete, tables);
+        let triggers = member.triggers(run, WriteKind::Delete);
         let rows = write::replace((run, &triggers), &member.target, (tables, work), (written, gone)).await?;
         coming.extend(rows.into_iter().map(|(_, written)| written));
     }

@@ -7,7 +7,7 @@ use std::sync::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pg::authority::Authority;
+use pg::{TriggerScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -38,6 +38,10 @@ pub struct SessionHost {
     pub ask: mpsc::UnboundedSender<Ask>,
     /// The client's statement.
     pub within: Within,
+    /// The cursors of functions.
+    pub cursors: SharedCursors,
+    /// The statement is CALL or DO outside of a transaction block.
+    pub may_commit: bool,
 }
 
 /// Where a statement of a function runs.
@@ -47,6 +51,15 @@ pub struct Within {
     pub sql: Arc<str>,
     /// How many statements of functions are around it.
     pub depth: usize,
+    /// The triggers around it.
+    pub triggers: TriggerScope,
+}
+
+impl Within {
+    /// The client's statement itself.
+    pub fn client(sql: &Arc<str>) -> Self {
+        Within { sql: Arc::clone(sql), depth: 0, triggers: TriggerScope::default() }
+    }
 }
 
 /// For an answer. The catalog comes with it as the session sees it now: the request may have changed the schema or the user.
@@ -94,6 +107,17 @@ pub enum Ask {
     },
     /// That function ends.
     LeaveFunction(Reply<()>),
+    /// COMMIT or ROLLBACK in a procedure.
+    EndTransaction {
+        /// COMMIT.
+        commit: bool,
+        /// AND CHAIN.
+        chain: bool,
+        /// Around it.
+        within: Within,
+        /// With the beginning of the next transaction.
+        reply: Reply<(pg::Done, i64)>,
+    },
     /// A block begins that catches errors.
     BeginBlock(Reply<()>),
     /// It ends.
@@ -109,6 +133,8 @@ pub enum Ask {
 pub trait Caller: Send {
     /// Answers, whether or not somebody still waits for it.
     fn answer<'a>(&'a mut self, ask: Ask) -> BoxFuture<'a, ()>;
+    /// The cursors that functions have opened.
+    fn cursors(&self) -> SharedCursors;
     /// The rows of a system table about the session; `None` for another table.
     fn system_table(&self, name: &str) -> SqlResult<Option<SystemTable>>;
 }
@@ -122,6 +148,9 @@ pub fn outside(error: SqlError) -> pg::Error {
     }
     if let Some(hint) = &error.hint {
         converted = converted.with_hint(hint.clone());
+    }
+    if let Some(context) = &error.place {
+        converted = converted.with_context(context.clone());
     }
     let object = &error.object;
     let names = [
@@ -205,9 +234,26 @@ impl pg::Host for SessionHost {
         };
         self.backend.notice(SqlError::from(notice).with_severity(severity));
     }
-    fn execute(&self, statement: pg::Statement, parameters: Vec<pg::Value>) -> pg::Result<pg::Done> {
-        let (statement, within) = (Box::new(statement), self.within.clone());
+    fn execute(
+        &self,
+        statement: pg::Statement,
+        parameters: Vec<pg::Value>,
+        triggers: TriggerScope,
+    ) -> pg::Result<pg::Done> {
+        let (statement, within) = (Box::new(statement), Within { triggers, ..self.within.clone() });
         self.wait(|reply| Ask::Execute { statement, parameters, within, reply })
+    }
+    fn trigger_scope(&self) -> TriggerScope {
+        self.within.triggers.clone()
+    }
+    fn cursors(&self) -> SharedCursors {
+        self.cursors.clone()
+    }
+    fn end_transaction(&self, commit: bool, chain: bool) -> pg::Result<(pg::Done, i64)> {
+        if !self.may_commit {
+            return Err(pg::host::invalid_termination());
+        }
+        self.wait(|reply| Ask::EndTransaction { commit, chain, within: self.within.clone(), reply })
     }
     fn utility(&self, text: &str) -> pg::Result<pg::Done> {
         let (text, within) = (text.to_owned(), self.within.clone());

@@ -40,7 +40,7 @@ pub use columns::{Given, by_columns, explained};
 pub use expression::Expression;
 pub use host::{Ask, Caller, Reply, Within, outside};
 pub use plan::{RowChange, RowPlan};
-pub use run::{is_limit, run, run_within, turn};
+pub use run::{Called, is_limit, run, run_within, shown, turn};
 
 /// Bytes of rows that one statement reads; more is 54000.
 pub const MAX_BYTES: usize = 256 << 20;

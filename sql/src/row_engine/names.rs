@@ -103,6 +103,13 @@ pub fn texts(sql: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     std::iter::once(sql.to_owned()).chain(made).collect()
 }
 
+/// The ids of the tables that a statement, its functions and its triggers can name.
+pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
+    let mut wanted = Wanted::new(sql, snapshot);
+    wanted.follow();
+    wanted.tables.into_keys().collect()
+}
+
 /// What the names of an object mean, itself included.
 pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
     let mut wanted = Wanted::new("", snapshot);
@@ -248,7 +255,12 @@ impl<'a> Wanted<'a> {
             self.sequences.extend(sequences.map(|sequence| sequence.id));
             if self.writes {
                 let fires = |object: &&Object| match object.kind {
-                    ObjectKind::Trigger => object.tables.iter().any(|id| self.tables.contains_key(id)),
+                    ObjectKind::Trigger => {
+                        let is_view =
+                            |id: &u32| self.objects.get(id).is_some_and(|known| known.kind == ObjectKind::View);
+                        object.tables.iter().any(|id| self.tables.contains_key(id))
+                            || object.objects.iter().any(is_view)
+                    }
                     ObjectKind::Rule => {
                         object.rule_of.is_some_and(|id| self.tables.contains_key(&id))
                             || object.objects.iter().any(|id| self.objects.contains_key(id))

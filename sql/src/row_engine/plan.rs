@@ -13,6 +13,7 @@ use crate::{
     ddl::check,
     dml::conflict::Arbiters,
     error::{SqlError, SqlResult, SqlState},
+    name::quoted,
     query::catalog::oids,
     session::step::Field,
     types::{ColumnType, PgType},
@@ -60,7 +61,7 @@ pub struct Told {
     pub part: Option<usize>,
     /// What CommandComplete says of CALL and DO.
     pub tag: Option<&'static str>,
-    /// Of which no row is written when no part is told of.
+    /// Which write it is.
     pub kind: Option<WriteKind>,
     /// Why rules keep COPY from running it.
     pub no_copy: Option<SqlError>,
@@ -137,8 +138,25 @@ impl RowPlan {
         Ok(RowPlan { told: Told { tag, ..plan.told }, fields, ..plan })
     }
 
-    /// The same with the columns that the client gets.
-    fn shown(statement: Statement, catalog: &Arc<CatalogSnapshot>, sql: &str) -> SqlResult<Self> {
+    /// A text whose names cover a table, its triggers and all that they use.
+    pub fn text_of_triggers(table: &Table) -> String {
+        format!("DELETE FROM {}.{}", quoted(&table.schema), quoted(&table.name))
+    }
+
+    /// A plan that does nothing itself, and in which the triggers of [`RowPlan::text_of_triggers`] can fire.
+    pub fn of_triggers(sql: &Arc<str>, catalog: &Arc<CatalogSnapshot>, facts: &pg::Facts) -> SqlResult<Self> {
+        let nothing = pg::parse("SELECT")?.pop().ok_or_else(refused)?;
+        let statement = Statement::new(&nothing, kept_names::of(sql, catalog)?, &[], false, facts)?;
+        Ok(RowPlan { calls: true, ..Self::over(statement, catalog, Arc::clone(sql))? })
+    }
+
+    /// The constraints of a domain apply to some parameter.
+    pub fn has_domain_parameters(&self) -> bool {
+        self.parameters.iter().any(|pg_type| self.catalog.has_domain(pg_type.oid()))
+    }
+
+    /// The plan of an analysed statement with the columns that the client gets.
+    pub fn shown(statement: Statement, catalog: &Arc<CatalogSnapshot>, sql: &str) -> SqlResult<Self> {
         let gives = statement.write().is_none_or(|write| write.returns);
         let columns = statement.columns();
         let plan = Self::over(statement, catalog, sql.into())?;
@@ -218,13 +236,11 @@ impl RowPlan {
             catalog.table(schema, name).cloned()
         };
         let fires = |write: &pg::Write| {
-            let times = [(true, true), (true, false), (false, true), (false, false)];
             let tables = [vec![write.table], statement.names().family(write.table)].concat();
-            write.events.iter().any(|kind| {
-                let event = |(before, each_row)| pg::Event { kind: *kind, before, each_row };
-                let has = |event| tables.iter().any(|table| statement.names().has_triggers(*table, event));
-                times.map(event).into_iter().any(has)
-            })
+            // A row that moves between partitions is deleted and inserted.
+            let moves = write.kind == WriteKind::Update && statement.routes();
+            let mut kinds = write.events.iter().chain([WriteKind::Delete, WriteKind::Insert].iter().filter(|_| moves));
+            kinds.any(|kind| tables.iter().any(|table| statement.names().may_fire(*table, (*kind).into())))
         };
         let writes = statement.before().into_iter().filter_map(|part| part.write()).chain(statement.write());
         let calls = statement.calls_users() || writes.collect::<Vec<_>>().iter().any(fires);
@@ -237,7 +253,7 @@ impl RowPlan {
             .collect();
         relations.extend(families.values().flatten());
         let (mut tables, mut sequences) = (Vec::new(), Vec::new());
-        for oid in relations.into_iter().filter(|oid| !is_system(*oid)) {
+        for oid in relations.into_iter().filter(|oid| !is_system(*oid) && pg::oids::object_of(*oid).is_none()) {
             let sequence = || pg::oids::id_of(oid).and_then(|id| catalog.sequence(id)).cloned();
             match (known(oid), sequence()) {
                 (Some(table), _) => tables.push((oid, table)),
@@ -252,13 +268,17 @@ impl RowPlan {
         let asks = statement.functions().any(pg::own::is_sessions);
         let locks = statement.locks_rows();
         let makes_rows = statement.functions().any(|name| name == "generate_series");
-        let mut parts = Vec::new();
+        let (mut parts, kind) = (Vec::new(), statement.write().map(|write| write.kind));
         for statement in statement.before().into_iter().chain([statement]) {
-            let change = statement.write().map(|write| RowChange::new(write, &tables, &families)).transpose()?;
+            let change = statement
+                .write()
+                .filter(|write| !write.instead)
+                .map(|write| RowChange::new(write, &tables, &families))
+                .transpose()?;
             parts.push(Part { scans: statement.scans(), statement, change, apart: false });
         }
         Ok(RowPlan {
-            told: Told { part: Some(parts.len() - 1), ..Told::default() },
+            told: Told { part: Some(parts.len() - 1), kind, ..Told::default() },
             parts,
             fields: None,
             parameters,
@@ -345,6 +365,12 @@ impl RowChange {
 }
 
 impl RowChange {
+    /// The write as triggers see it.
+    pub fn event(&self, kind: WriteKind) -> pg::Event {
+        let updated = self.assigned.iter().filter_map(|at| self.table.visible().position(|(known, _)| known == *at));
+        pg::Event { relation: self.oid, operation: kind.into(), updated: updated.collect() }
+    }
+
     /// It sets columns by which partitions are told apart.
     pub fn moves_rows(&self) -> bool {
         let keys = self.members.iter().filter_map(|(_, member)| member.family.partition.as_ref());

@@ -28,13 +28,14 @@ use super::{
     MAX_BYTES, MAX_RUNS,
     host::{Ask, Caller, SessionHost, Within},
     locks, names,
-    plan::{Part, RowPlan},
+    plan::{Part, RowChange, RowPlan},
     read::{self, Found},
+    triggers::Queue,
     write,
 };
 use crate::{
     catalog::{CatalogSnapshot, Table, store},
-    dml::foreign,
+    dml::{Links, foreign},
     error::{SqlError, SqlResult, SqlState},
     keyplan::run::Rows,
     query::{binder, catalog as system},
@@ -78,7 +79,7 @@ pub async fn run(
     caller: &mut dyn Caller,
 ) -> SqlResult<Rows> {
     let parameters = parameters(plan, work)?;
-    let within = Within { sql: Arc::clone(&plan.sql), depth: 0 };
+    let within = Within::client(&plan.sql);
     Run::new(plan, parameters, work, (backend, budget, within), caller).shown(work).await
 }
 
@@ -106,10 +107,18 @@ pub(super) fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, back
     }
 }
 
-/// Runs a statement of a function.
+/// What runs within another statement.
+pub enum Called {
+    /// A statement of a function, with its parameters.
+    Statement(Vec<Value>),
+    /// Triggers, by a plan of [`RowPlan::of_triggers`].
+    Triggers(pg::Firing),
+}
+
+/// Runs a plan within another statement.
 pub async fn run_within(
     plan: &Arc<RowPlan>,
-    parameters: Vec<Value>,
+    called: Called,
     work: &Work<'_>,
     (backend, within): (&Arc<Backend>, Within),
     caller: &mut dyn Caller,
@@ -119,7 +128,13 @@ pub async fn run_within(
             .with_detail(format!("Functions call each other {MAX_NESTED} deep at most.")));
     }
     let within = Within { depth: within.depth + 1, ..within };
-    Run::new(plan, parameters, work, (backend, MAX_BYTES, within), caller).parts(work).await
+    let around = (backend, MAX_BYTES, within);
+    match called {
+        Called::Statement(parameters) => Run::new(plan, parameters, work, around, caller).parts(work).await,
+        Called::Triggers(firing) => {
+            Run::new(plan, Vec::new(), work, around, caller).fire(firing).await.map(|_| (0, Vec::new()))
+        }
+    }
 }
 
 /// One run of a plan.
@@ -134,6 +149,10 @@ pub(super) struct Run<'s> {
     pub columns: Option<binder::Plan>,
     /// Keys of rows that it may not lock: SKIP LOCKED.
     pub left_out: Mutex<HashSet<Bytes>>,
+    /// The AFTER triggers that wait.
+    pub queue: Mutex<Queue>,
+    /// The transaction, for triggers.
+    pub links: Option<Links>,
     /// For statements of its own.
     within: Within,
     /// What functions ask for, and who does it.
@@ -175,14 +194,31 @@ impl<'s> Run<'s> {
             stopped: Arc::clone(&stopped),
             ask,
             within: within.clone(),
+            cursors: caller.cursors(),
+            may_commit: plan.told.tag.is_some() && !work.eager,
         };
         let shared = Arc::new(pg::Run { parameters, facts, host: Box::new(host), written: Vec::new() });
         let (plan, asks) = (Arc::clone(plan), tokio::sync::Mutex::new((asks, caller)));
-        Run { plan, at: 0, shared, stopped, budget, columns: None, left_out: Mutex::default(), within, asks }
+        Run {
+            plan,
+            at: 0,
+            shared,
+            stopped,
+            budget,
+            columns: None,
+            left_out: Mutex::default(),
+            queue: Mutex::default(),
+            links: work.links.clone(),
+            within,
+            asks,
+        }
     }
 
     /// Runs it: the rows as the client gets them.
     pub async fn shown(&mut self, work: &Work<'_>) -> SqlResult<Rows> {
+        if self.plan.has_domain_parameters() {
+            self.on_thread(|part, run| part.statement.check_parameters(run)).await?;
+        }
         let (count, rows) = self.parts(work).await?;
         shown(&self.plan, count, rows, &self.shared.facts)
     }
@@ -199,6 +235,7 @@ impl<'s> Run<'s> {
         for at in 0..plan.parts.len() {
             self.at = at;
             if at > 0 && plan.parts[at].apart {
+                self.end_events().await?;
                 tables = self.tables(work).await?;
                 if let Some(shared) = Arc::get_mut(&mut self.shared) {
                     shared.written.clear();
@@ -206,6 +243,7 @@ impl<'s> Run<'s> {
             }
             let (count, rows) = match &plan.parts[at].change {
                 Some(change) => write::run(self, change, &mut tables, work).await?,
+                None if let Some(write) = plan.parts[at].statement.write() => self.write_view(write, &tables).await?,
                 None => {
                     let values = Arc::clone(&tables.values);
                     let rows = self.on_thread(move |part, run| part.statement.run(run, &values)).await?;
@@ -219,7 +257,13 @@ impl<'s> Run<'s> {
                 shared.written.push(rows);
             }
         }
+        self.end_events().await?;
         Ok(told)
+    }
+
+    /// What the running part writes.
+    pub fn change(&self) -> Option<&RowChange> {
+        self.plan.parts[self.at].change.as_ref()
     }
 
     /// What the statement's names mean.
@@ -362,7 +406,7 @@ impl<'s> Run<'s> {
 }
 
 /// The rows as the client gets them.
-fn shown(plan: &RowPlan, count: usize, rows: Vec<Vec<Value>>, facts: &pg::Facts) -> SqlResult<Rows> {
+pub fn shown(plan: &RowPlan, count: usize, rows: Vec<Vec<Value>>, facts: &pg::Facts) -> SqlResult<Rows> {
     let fields = plan.fields.as_deref().unwrap_or_default();
     let names = plan.main().map(|part| Arc::clone(part.statement.names())).unwrap_or_default();
     // The type of a row is known there, for the client it is a record.

@@ -1,139 +1,192 @@
-//! The triggers of a write. The crate `pg` runs their functions.
+//! When the triggers of a statement fire (PostgreSQL manual, 39.1). The crate `pg` runs their functions.
+//!
+//! ```text
+//!   BEFORE STATEMENT ─► BEFORE ROW, write the row ─► … ─► AFTER ROW ─► AFTER STATEMENT     COMMIT
+//!                       or INSTEAD OF, for a view         │  from the statement's queue       ▲
+//!                                                         └─ a deferred constraint trigger ───┘
+//! ```
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use pg::{Event, Fired, Value, WriteKind, Written};
+use bytes::Bytes;
+use pg::{Event, Firing, OldAndNew, Operation, Timing, Value, WriteKind, Written};
 
 use super::{
+    Expression,
     plan::RowChange,
     read,
     run::{Run, Tables},
     write::put,
 };
 use crate::{
+    catalog::Table,
     dml::{Target, target::Change},
-    error::SqlResult,
+    error::{SqlError, SqlResult, SqlState},
     types::Datum,
+    work::Work,
 };
 
-/// Those of one write's table.
-pub(super) struct Triggers<'a, 's> {
-    pub run: &'a Run<'s>,
-    pub change: &'a RowChange,
-    /// What happens to the rows.
-    pub kind: WriteKind,
-    /// The rows of the statement's tables, for what conditions read.
-    pub values: pg::Tables,
+/// The AFTER triggers that wait for the end of a statement.
+#[derive(Default)]
+pub(super) struct Queue {
+    rows: Vec<Firing>,
+    /// These collect the transition tables.
+    statements: Vec<Firing>,
 }
 
-impl Triggers<'_, '_> {
-    fn event(&self, before: bool, each_row: bool) -> Event {
-        Event { kind: self.kind, before, each_row }
+impl Queue {
+    fn statement(&mut self, relation: u32, operation: Operation) -> Option<&mut Firing> {
+        self.statements.iter_mut().find(|known| (known.event.relation, known.event.operation) == (relation, operation))
+    }
+}
+
+impl Run<'_> {
+    /// Runs triggers now. Returns each row as they leave it.
+    pub async fn fire(&self, firing: Firing) -> SqlResult<Vec<Option<Vec<Value>>>> {
+        if !self.names().has_triggers(&firing.event, firing.timing) {
+            return Ok(firing.rows.into_iter().map(|(old, new)| new.or(old)).collect());
+        }
+        let links = self.links.clone().ok_or_else(|| SqlError::internal("a trigger fires outside of a transaction"))?;
+        self.on_thread(move |part, run| firing.run(run, part.statement.names(), &links)).await
     }
 
-    fn has(&self, event: Event) -> bool {
-        self.run.names().has_triggers(self.change.oid, event)
+    /// Fires the BEFORE STATEMENT triggers of a write and queues its AFTER STATEMENT triggers. Each fires once for all parts of WITH.
+    pub async fn begin_events(&self, events: Vec<Event>) -> SqlResult<()> {
+        let first = self.queue.lock().statements.len();
+        for event in events {
+            if self.queue.lock().statement(event.relation, event.operation).is_none() {
+                self.queue.lock().statements.insert(first, Firing::of_statement(event.clone(), Timing::AfterStatement));
+                self.fire(Firing::of_statement(event, Timing::BeforeStatement)).await?;
+            }
+        }
+        Ok(())
     }
 
-    /// Rows in the parts that are written one behind the other. Functions of BEFORE triggers see the rows before theirs as written.
+    /// Fires the queued triggers.
+    pub async fn end_events(&self) -> SqlResult<()> {
+        let mut queue = std::mem::take(&mut *self.queue.lock());
+        for mut firing in std::mem::take(&mut queue.rows) {
+            if let Some(statement) = queue.statement(firing.event.relation, firing.event.operation) {
+                firing.transition.clone_from(&statement.transition);
+            }
+            self.fire(firing).await?;
+        }
+        for firing in queue.statements {
+            self.fire(firing).await?;
+        }
+        Ok(())
+    }
+
+    /// A write to a view with an INSTEAD OF trigger. Returns how many rows the trigger has taken, and the rows of RETURNING.
+    pub async fn write_view(&self, write: pg::Write, tables: &Tables) -> SqlResult<(usize, pg::Rows)> {
+        let event = Event { relation: write.table, operation: write.kind.into(), updated: write.updated };
+        self.begin_events(vec![event.clone()]).await?;
+        let values = Arc::clone(&tables.values);
+        let written = self.on_thread(move |part, run| part.statement.run_instead(run, &values)).await?;
+        let new = |row: &Written| (write.kind != WriteKind::Delete).then(|| row.new.clone());
+        let rows = written.iter().map(|(old, row)| (old.clone(), new(row))).collect();
+        let fired = self.fire(Firing::of_rows(event, Timing::InsteadOfRow, rows)).await?;
+        let taken: Vec<_> =
+            fired.into_iter().zip(written).filter_map(|(row, (_, written))| Some((row?, written))).collect();
+        let (count, values) = (taken.len(), Arc::clone(&tables.values));
+        self.on_thread(move |part, run| {
+            if write.kind != WriteKind::Delete && part.statement.checks_views() {
+                part.statement.check_views(run, &values, &Vec::from_iter(taken.iter().map(|(row, _)| row.clone())))?;
+            }
+            Ok((count, if write.returns { part.statement.returning(run, &values, taken)? } else { Vec::new() }))
+        })
+        .await
+    }
+}
+
+/// The row triggers of one table for one kind of change.
+pub(super) struct Triggers<'a, 's> {
+    run: &'a Run<'s>,
+    table: &'a Table,
+    event: Event,
+    pub kind: WriteKind,
+}
+
+impl<'a, 's> Triggers<'a, 's> {
+    pub fn new(run: &'a Run<'s>, change: &'a RowChange, kind: WriteKind) -> Self {
+        Triggers { run, table: &change.table, event: change.event(kind), kind }
+    }
+
+    /// The triggers of ON CONFLICT DO UPDATE.
+    pub fn of_update(&self) -> Self {
+        Triggers {
+            event: Event { operation: Operation::Update, ..self.event.clone() },
+            kind: WriteKind::Update,
+            ..*self
+        }
+    }
+
+    fn has(&self, timing: Timing) -> bool {
+        self.run.names().has_triggers(&self.event, timing)
+    }
+
+    /// A BEFORE trigger may read and write tables.
+    pub fn run_statements(&self) -> bool {
+        self.run.names().triggers_read(&self.event)
+    }
+
+    /// Splits rows into the parts that are written one after the other. A BEFORE trigger sees the rows before its own as written.
     pub fn parts<T>(&self, rows: Vec<T>) -> Vec<Vec<T>> {
-        match self.run.names().triggers_read(self.change.oid, self.event(true, true)) {
+        match self.run_statements() {
             true => rows.into_iter().map(|row| vec![row]).collect(),
             false => vec![rows],
         }
     }
 
-    async fn fire(&self, event: Event, rows: Vec<Fired>) -> SqlResult<Vec<Option<Vec<Value>>>> {
-        let visible: Vec<usize> = self.change.table.visible().map(|(at, _)| at).collect();
-        let assigned = self.change.assigned.iter().filter_map(|at| visible.iter().position(|known| known == at));
-        let (updated, table, values) = (assigned.collect::<Vec<_>>(), self.change.oid, Arc::clone(&self.values));
-        let fire = move |part: &super::plan::Part, run: &pg::Run| {
-            pg::fire((run, part.statement.names(), &values), table, event, &updated, rows)
-        };
-        self.run.on_thread(fire).await
+    /// The generated columns that the statement's own values do not hold for: a trigger may change the row, or the table is an heir.
+    pub fn generated(&self) -> SqlResult<Generated> {
+        let is_named =
+            self.run.change().is_some_and(|named| named.oid == self.event.relation && named.members.len() == 1);
+        let columns = self.table.visible().filter_map(|(at, column)| Some((at, column, column.generated.as_ref()?)));
+        let stale = columns.filter(|_| self.kind != WriteKind::Delete && (!is_named || self.has(Timing::BeforeRow)));
+        stale
+            .map(|(at, column, text)| Ok((at, Expression::assigned(text, self.table, column)?)))
+            .collect::<SqlResult<_>>()
+            .map(Generated)
     }
 
-    /// Those for the statement as a whole.
-    pub async fn of_statement(&self, before: bool) -> SqlResult<()> {
-        let event = self.event(before, false);
-        if self.has(event) {
-            self.fire(event, vec![(None, None)]).await?;
-        }
-        Ok(())
+    async fn before(&self, rows: Vec<OldAndNew>) -> SqlResult<Vec<Option<Vec<Value>>>> {
+        self.run.fire(Firing::of_rows(self.event.clone(), Timing::BeforeRow, rows)).await
     }
 
-    /// BEFORE INSERT for each row: what the rows are then.
-    pub async fn before_rows(&self, written: Vec<Written>) -> SqlResult<Vec<Written>> {
-        let event = self.event(true, true);
-        if !self.has(event) {
-            return Ok(written);
-        }
-        let rows = written.iter().map(|row| (None, Some(row.new.clone()))).collect();
-        let fired = self.fire(event, rows).await?;
-        let changed = |(mut written, row): (Written, Option<Vec<Value>>)| {
-            written.new = row?;
-            Some(written)
-        };
-        Ok(written.into_iter().zip(fired).filter_map(changed).collect())
+    /// BEFORE INSERT. Returns the rows that are still to be inserted.
+    pub async fn before_rows(&self, mut written: Vec<Written>) -> SqlResult<Vec<Written>> {
+        let fired =
+            self.before(written.iter_mut().map(|row| (None, Some(std::mem::take(&mut row.new)))).collect()).await?;
+        Ok(written.into_iter().zip(fired).filter_map(|(written, row)| Some(written.with(row?))).collect())
     }
 
-    /// BEFORE UPDATE for the rows that ON CONFLICT DO UPDATE changes; `None` stays what it is.
+    /// BEFORE UPDATE for the rows that ON CONFLICT DO UPDATE changes. `None` is a row that stays as it is.
     pub async fn before_updates(
         &self,
         old: &[Vec<Value>],
         new: Vec<Option<Vec<Value>>>,
     ) -> SqlResult<Vec<Option<Vec<Value>>>> {
-        let event = Event { kind: WriteKind::Update, before: true, each_row: true };
-        if !self.has(event) {
-            return Ok(new);
-        }
         let changed = old.iter().zip(&new).filter(|(_, new)| new.is_some());
-        let rows = changed.map(|(old, new)| (Some(old.clone()), new.clone())).collect();
-        let mut fired = self.fire(event, rows).await?.into_iter();
+        let mut fired =
+            self.before(changed.map(|(old, new)| (Some(old.clone()), new.clone())).collect()).await?.into_iter();
         Ok(new.into_iter().map(|new| new.and_then(|_| fired.next().flatten())).collect())
     }
 
-    /// AFTER UPDATE for them.
-    pub async fn after_updates(&self, rows: Vec<Fired>) -> SqlResult<()> {
-        let event = Event { kind: WriteKind::Update, before: false, each_row: true };
-        if !self.has(event) || rows.is_empty() {
-            return Ok(());
-        }
-        self.fire(event, rows).await.map(drop)
-    }
-
-    /// AFTER INSERT for each row.
-    pub async fn after_rows(&self, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
-        let event = self.event(false, true);
-        if !self.has(event) {
-            return Ok(());
-        }
-        let rows = rows.iter().map(|row| Ok((None, Some(read::visible(&target.table, row)?))));
-        self.fire(event, rows.collect::<SqlResult<_>>()?).await.map(drop)
-    }
-
-    fn old_rows(&self, target: &Target, tables: &Tables, changes: &[Change]) -> SqlResult<Vec<Vec<Value>>> {
-        let kept = tables.found.get(&self.change.oid).map(Vec::as_slice).unwrap_or_default();
-        let old = |change: &Change| {
-            let found = kept.iter().find(|found| found.key == change.old_key);
-            read::visible(&target.table, found.map_or(&change.row, |found| &found.row))
+    fn old_and_new(&self, tables: &Tables, written: &[Written], changes: &[Change]) -> SqlResult<Vec<OldAndNew>> {
+        let kept = tables.found.get(&self.event.relation).map(Vec::as_slice).unwrap_or_default();
+        let pair = |(written, change): (&Written, &Change)| {
+            let old = written
+                .old
+                .and_then(|old| kept.get(old))
+                .ok_or_else(|| SqlError::internal("a changed row was never read"))?;
+            let new = (self.kind != WriteKind::Delete).then(|| read::visible(self.table, &change.row));
+            Ok((Some(read::visible(self.table, &old.row)?), new.transpose()?))
         };
-        changes.iter().map(old).collect()
+        written.iter().zip(changes).map(pair).collect()
     }
 
-    fn fired(&self, target: &Target, tables: &Tables, changes: &[Change]) -> SqlResult<Vec<Fired>> {
-        let old = self.old_rows(target, tables, changes)?;
-        let pair = |(old, change): (Vec<Value>, &Change)| {
-            let new = match self.kind {
-                WriteKind::Delete => None,
-                _ => Some(read::visible(&target.table, &change.row)?),
-            };
-            Ok((Some(old), new))
-        };
-        old.into_iter().zip(changes).map(pair).collect()
-    }
-
-    /// BEFORE UPDATE and DELETE for each row: the rows that are still to be changed, and how.
+    /// BEFORE UPDATE and DELETE. Returns the rows that are still to be changed, and how.
     pub async fn before_changes(
         &self,
         target: &Target,
@@ -141,11 +194,10 @@ impl Triggers<'_, '_> {
         written: Vec<Written>,
         changes: Vec<Change>,
     ) -> SqlResult<(Vec<Written>, Vec<Change>)> {
-        let event = self.event(true, true);
-        if !self.has(event) {
+        if !self.has(Timing::BeforeRow) {
             return Ok((written, changes));
         }
-        let fired = self.fire(event, self.fired(target, tables, &changes)?).await?;
+        let fired = self.before(self.old_and_new(tables, &written, &changes)?).await?;
         let mut kept = (Vec::new(), Vec::new());
         for ((written, mut change), row) in written.into_iter().zip(changes).zip(fired) {
             let Some(row) = row else { continue };
@@ -158,12 +210,72 @@ impl Triggers<'_, '_> {
         Ok(kept)
     }
 
-    /// AFTER UPDATE and DELETE for each row.
-    pub async fn after_changes(&self, target: &Target, tables: &Tables, changes: &[Change]) -> SqlResult<()> {
-        let event = self.event(false, true);
-        if !self.has(event) {
+    /// Queues the AFTER triggers of rows, and adds the rows to the transition tables. `rows` is only called if a trigger needs them.
+    pub fn after(&self, rows: impl FnOnce() -> SqlResult<Vec<OldAndNew>>) -> SqlResult<()> {
+        let Some(named) = self.run.change() else { return Ok(()) };
+        // A row that moves between partitions is deleted and inserted, and belongs to the transition tables of the update.
+        let whole = named.event(if named.kind == WriteKind::Update { named.kind } else { self.kind });
+        let (collects, fires) = (self.run.names().has_transition_tables(&whole), self.has(Timing::AfterRow));
+        if !collects && !fires {
             return Ok(());
         }
-        self.fire(event, self.fired(target, tables, changes)?).await.map(drop)
+        let (rows, mut queue) = (rows()?, self.run.queue.lock());
+        if let Some(statement) = queue.statement(whole.relation, whole.operation).filter(|_| collects) {
+            let place = |name: &str| self.table.visible().position(|(_, column)| column.name == name);
+            let places: Vec<usize> = named.table.visible().filter_map(|(_, column)| place(&column.name)).collect();
+            let as_named =
+                |row: &Option<Vec<Value>>| row.as_ref().map(|row| places.iter().map(|at| row[*at].clone()).collect());
+            let [old, new] = statement.transition.each_mut().map(Arc::make_mut);
+            old.extend(rows.iter().filter_map(|row| as_named(&row.0)));
+            new.extend(rows.iter().filter_map(|row| as_named(&row.1)));
+        }
+        queue.rows.extend(fires.then(|| Firing::of_rows(self.event.clone(), Timing::AfterRow, rows)));
+        Ok(())
+    }
+
+    /// AFTER INSERT.
+    pub fn after_rows(&self, rows: &[Vec<Datum>]) -> SqlResult<()> {
+        self.after(|| rows.iter().map(|row| Ok((None, Some(read::visible(self.table, row)?)))).collect())
+    }
+
+    /// AFTER UPDATE and DELETE.
+    pub fn after_changes(&self, tables: &Tables, written: &[Written], changes: &[Change]) -> SqlResult<()> {
+        self.after(|| self.old_and_new(tables, written, changes))
+    }
+}
+
+/// Generated columns with their positions.
+pub(super) struct Generated(Vec<(usize, Expression)>);
+
+impl Generated {
+    pub fn compute(&self, row: &mut [Datum], work: &Work<'_>) -> SqlResult<()> {
+        for (at, expression) in &self.0 {
+            row[*at] = expression.eval(&work.env(row))?;
+        }
+        Ok(())
+    }
+}
+
+/// What the transaction had written under the keys of rows before their BEFORE triggers ran.
+pub(super) struct Untouched(HashMap<Bytes, Option<Option<Bytes>>>);
+
+impl Untouched {
+    pub fn new(txn: &kv::Txn, changes: &[Change]) -> Self {
+        Untouched(changes.iter().map(|change| (change.old_key.clone(), txn.own(&change.old_key))).collect())
+    }
+
+    /// 27000 for a row that a trigger has written since. The statement would overwrite that change.
+    pub fn check(&self, txn: &kv::Txn, changes: &[Change], kind: WriteKind) -> SqlResult<()> {
+        // A write that has been spilled meanwhile reads as none.
+        let is_touched = |key: &Bytes| txn.own(key).is_some_and(|now| self.0.get(key) != Some(&Some(now)));
+        if !changes.iter().any(|change| is_touched(&change.old_key)) {
+            return Ok(());
+        }
+        let verb = if kind == WriteKind::Delete { "deleted" } else { "updated" };
+        let message =
+            format!("tuple to be {verb} was already modified by an operation triggered by the current command");
+        Err(SqlError::new(SqlState("27000"), message).with_hint(
+            "Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows.",
+        ))
     }
 }

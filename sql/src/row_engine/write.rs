@@ -12,7 +12,7 @@ use super::{
     plan::RowChange,
     read::{self, Found},
     run::{Run, Tables},
-    triggers::Triggers,
+    triggers::{Triggers, Untouched},
 };
 use crate::{
     dml::{
@@ -42,13 +42,10 @@ pub(super) async fn run(
     work: &Work<'_>,
 ) -> SqlResult<(usize, pg::Rows)> {
     let named = Member::named(change);
-    let triggers = all_triggers(run, change, tables);
-    for triggers in &triggers {
-        triggers.of_statement(true).await?;
-    }
+    run.begin_events(change.events.iter().map(|kind| change.event(*kind)).collect()).await?;
     let rows = match change.kind {
         WriteKind::Merge => {
-            let rows = merge(run, (change, &triggers), &named.target, (tables, work)).await?;
+            let rows = merge(run, change, &named.target, (tables, work)).await?;
             named.shown(rows)?
         }
         WriteKind::Insert => {
@@ -66,9 +63,7 @@ pub(super) async fn run(
         })
         .await?;
     }
-    for triggers in triggers.iter().rev() {
-        triggers.of_statement(false).await?;
-    }
+
     let count = rows.len();
     if !change.returns {
         return Ok((count, Vec::new()));
@@ -76,11 +71,6 @@ pub(super) async fn run(
     let values = Arc::clone(&tables.values);
     let returned = run.on_thread(move |part, run| part.statement.returning(run, &values, rows)).await?;
     Ok((count, returned))
-}
-
-fn all_triggers<'a, 's>(run: &'a Run<'s>, change: &'a RowChange, tables: &Tables) -> Vec<Triggers<'a, 's>> {
-    let of = |kind: &WriteKind| Triggers { run, change, kind: *kind, values: Arc::clone(&tables.values) };
-    change.events.iter().map(of).collect()
 }
 
 /// Keeps constraints after rows were changed, with the triggers of what foreign keys change further.
@@ -101,10 +91,15 @@ pub(super) async fn replace(
     (written, changes): (Vec<Written>, Vec<Change>),
 ) -> SqlResult<Rows> {
     let (mut kept, mut changed) = (Vec::with_capacity(written.len()), Vec::with_capacity(changes.len()));
+    let txn = work.reader.txn(target.table.storage_id);
+    let (generated, untouched) =
+        (triggers.generated()?, triggers.run_statements().then(|| Untouched::new(txn, &changes)));
     for part in triggers.parts(written.into_iter().zip(changes).collect()) {
         let (written, changes) = part.into_iter().unzip();
-        let (written, changes) = triggers.before_changes(target, tables, written, changes).await?;
-        let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
+        let (written, mut changes) = triggers.before_changes(target, tables, written, changes).await?;
+        untouched.iter().try_for_each(|untouched| untouched.check(txn, &changes, triggers.kind))?;
+        changes.iter_mut().try_for_each(|change| generated.compute(&mut change.row, work))?;
+        let certainty = work.certainty(target.table.storage_id);
         match triggers.kind {
             WriteKind::Delete => target.delete(txn, &changes, certainty).await?,
             _ => {
@@ -125,14 +120,14 @@ pub(super) async fn replace(
         WriteKind::Delete => settle(run, target, work, || Pair::deleted(&changes)).await?,
         _ => settle(run, target, work, || Pair::updated(&changes)).await?,
     }
-    triggers.after_changes(target, tables, &changes).await?;
+    triggers.after_changes(tables, &written, &changes)?;
     Ok(changes.into_iter().map(|change| change.row).zip(written).collect())
 }
 
 /// MERGE: rows are deleted first, then changed, then inserted, so that a new row may have the key of one that goes.
 async fn merge(
     run: &Run<'_>,
-    (change, triggers): (&RowChange, &[Triggers<'_, '_>]),
+    change: &RowChange,
     target: &Target,
     (tables, work): (&mut Tables, &Work<'_>),
 ) -> SqlResult<Rows> {
@@ -156,7 +151,8 @@ async fn merge(
         *tables = run.tables(&work.reading(reader.clone())).await?;
     };
     let mut rows = Vec::new();
-    for triggers in triggers.iter().rev() {
+    for kind in change.events.iter().rev() {
+        let triggers = &Triggers::new(run, change, *kind);
         let of_kind = merged.iter().filter(|merged| merged.kind == triggers.kind);
         let written: Vec<Written> = of_kind.map(|merged| merged.row.clone()).collect();
         rows.extend(match triggers.kind {
@@ -182,12 +178,13 @@ pub(super) async fn insert(
     written: Vec<Written>,
 ) -> SqlResult<Rows> {
     let parts = if change.conflict.is_some() { vec![written] } else { triggers.parts(written) };
-    let (mut written, mut rows) = (Vec::new(), Vec::new());
+    let (mut written, mut rows, generated) = (Vec::new(), Vec::new(), triggers.generated()?);
     for part in parts {
         let (part, first) = (triggers.before_rows(part).await?, rows.len());
         for one in &part {
             let mut row = vec![Datum::Null; target.table.columns.len()];
             put(target, &one.new, &mut row)?;
+            generated.compute(&mut row, work)?;
             if let Some(at) = target.table.row_id() {
                 row[at] = Datum::Int8(work.row_ids.next().await?);
             }
@@ -207,7 +204,7 @@ pub(super) async fn insert(
         return Ok(rows.into_iter().filter_map(|row| Some((row, blank.clone()?))).collect());
     }
     work.settle(&target.table, || Pair::inserted(&rows)).await?;
-    triggers.after_rows(target, &rows).await?;
+    triggers.after_rows(&rows)?;
     Ok(rows.into_iter().zip(written).collect())
 }
 
@@ -230,13 +227,15 @@ async fn upsert(
     let updated = run.on_thread(move |part, run| part.statement.run_conflicts(run, &values, pairs)).await?;
     let mut changed = Vec::with_capacity(updated.len());
     let old = met.pairs().iter().map(|pair| visible(&pair.old)).collect::<SqlResult<Vec<_>>>()?;
-    let updated = triggers.before_updates(&old, updated).await?;
+    let of_update = triggers.of_update();
+    let (updated, generated) = (of_update.before_updates(&old, updated).await?, of_update.generated()?);
     for (pair, new) in met.pairs().iter().zip(updated) {
         let mut row = pair.old.clone();
         changed.push(match new {
             None => None,
             Some(new) => {
                 put(target, &new, &mut row)?;
+                generated.compute(&mut row, work)?;
                 Some(row)
             }
         });
@@ -249,8 +248,8 @@ async fn upsert(
     let pairs = work.links.as_ref().map(|_| resolved.pairs());
     let rows = resolved.write(target, by, txn, certainty, work.plant).await?;
     settle(run, target, work, || pairs.unwrap_or_default()).await?;
-    triggers.after_updates(after).await?;
-    triggers.after_rows(target, &fresh).await?;
+    of_update.after(|| Ok(after))?;
+    triggers.after_rows(&fresh)?;
     Ok(rows)
 }
 

@@ -6,14 +6,19 @@ use futures::future::BoxFuture;
 
 use super::{Session, command::SchemaStatement, own, plan::PlanKind, portal::Running, transaction::State};
 use crate::{
+    catalog::{CatalogSnapshot, Entered},
     error::{SqlError, SqlResult, SqlState},
     query::catalog::table::SystemTable,
-    row_engine::{Ask, Caller, Reply, RowPlan, Within, names, outside, run_within},
+    row_engine::{Ask, Called, Caller, Reply, RowPlan, Within, names, outside, run_within},
+    table_locks::Mode,
     types::FormatSettings,
     work::Work,
 };
 
 impl Caller for Session {
+    fn cursors(&self) -> pg::refcursors::SharedCursors {
+        self.transaction.cursors.clone()
+    }
     fn system_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
         self.own_table(name)
     }
@@ -22,7 +27,10 @@ impl Caller for Session {
             match ask {
                 Ask::Execute { statement, parameters, within, reply } => {
                     let before = self.schema_changes;
-                    let done = self.run_called(*statement, parameters, within.clone()).await;
+                    let done = match RowPlan::over(*statement, &self.snapshot(), Arc::clone(&within.sql)) {
+                        Ok(plan) => self.run_called(plan, Called::Statement(parameters), within.clone()).await,
+                        Err(error) => Err(error),
+                    };
                     self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
                 }
                 Ask::Utility { text, within, reply } => {
@@ -41,6 +49,10 @@ impl Caller for Session {
                 Ask::LeaveFunction(reply) => {
                     self.leave_frames(self.settings.frames().saturating_sub(1));
                     self.reply(reply, Ok(()));
+                }
+                Ask::EndTransaction { commit, chain, within, reply } => {
+                    let ended = self.end_in_procedure(commit, chain, &within).await;
+                    self.reply(reply, ended.map(|done| (done, self.facts().transaction_start)));
                 }
                 Ask::BeginBlock(reply) => {
                     let name = self.next_block();
@@ -91,13 +103,53 @@ impl Session {
         Ok(pg::Done { rows, count, names })
     }
 
-    async fn run_called(
+    /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
+    async fn end_in_procedure(&mut self, commit: bool, chain: bool, within: &Within) -> SqlResult<pg::Done> {
+        if self.settings.frames() > 0 {
+            return Err(pg::host::invalid_termination().into());
+        }
+        if !self.open(false)?.savepoints.is_empty() {
+            let message =
+                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
+            return Err(SqlError::new(SqlState("2D000"), message));
+        }
+        self.checked()?;
+        // The procedure's names hold on if its catalog has stayed the same since its last transaction began.
+        let now = self.snapshot();
+        let used =
+            self.transaction.procedure_catalog.replace(Arc::clone(&now)).filter(|begun| Arc::ptr_eq(begun, &now));
+        self.end_transaction(commit, chain).await?;
+        let catalog = self.enter_named(&within.sql).await?;
+        let names = used.is_none_or(|used| !Arc::ptr_eq(&used, &catalog)).then(|| names::of(&within.sql, &catalog));
+        self.transaction.procedure_catalog = Some(catalog);
+        Ok(pg::Done { names: names.transpose()?, ..pg::Done::default() })
+    }
+
+    /// Enters the fence of each table that a statement's functions may write. Returns the catalog that was entered.
+    pub(super) async fn enter_named(&mut self, sql: &str) -> SqlResult<Arc<CatalogSnapshot>> {
+        loop {
+            self.open(false)?;
+            self.catalog.held().await?;
+            let catalog = self.snapshot();
+            let tables: Vec<(u32, Mode)> =
+                names::tables(sql, &catalog).into_iter().flat_map(|id| catalog.reached_from(id)).collect();
+            match self.enter_fence(&tables, &catalog, false)? {
+                Entered::Yes => return Ok(catalog),
+                Entered::Blocked(table, mode) => {
+                    let ask = self.ask(sql);
+                    self.wait_for_table((table, mode), &ask).await?;
+                }
+                Entered::Stale => self.rebase(),
+            }
+        }
+    }
+
+    pub(super) async fn run_called(
         &mut self,
-        statement: pg::Statement,
-        parameters: Vec<pg::Value>,
+        plan: RowPlan,
+        called: Called,
         within: Within,
     ) -> SqlResult<(pg::Rows, u64)> {
-        let plan = RowPlan::over(statement, &self.snapshot(), Arc::clone(&within.sql))?;
         if plan.changes().next().is_some() && self.open(false)?.read_only {
             let message = "cannot change rows in a read-only transaction";
             return Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
@@ -119,7 +171,7 @@ impl Session {
             plant: gateway.plant(),
         };
         let depth = self.settings.frames();
-        let done = run_within(&Arc::new(plan), parameters, &work, (&backend, within), self).await;
+        let done = run_within(&Arc::new(plan), called, &work, (&backend, within), self).await;
         self.leave_frames(depth);
         let (count, rows) = done?;
         drop(work);
@@ -138,7 +190,7 @@ impl Session {
             PlanKind::Sequence(statement) => self.schema_change(SchemaStatement::Sequence(&statement), false).await?,
             PlanKind::CreateAs(create) => self.create_as(&create, (&[], &[]), false).await?,
             PlanKind::CreateLike(create) => self.create_like(&create, text, false).await?,
-            PlanKind::StorageHints(hints) => self.take_hints(&hints)?,
+
             PlanKind::Prepare(prepare) => self.prepare_named(&prepare, text)?,
             _ => {
                 let words: Vec<&str> = text.split_whitespace().take(2).collect();

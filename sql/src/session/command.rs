@@ -10,6 +10,7 @@ use pg::access::AccessChange;
 
 use super::{
     Session, TransactionStatus,
+    own::OwnStatement,
     plan::{self, PlanKind},
     portal::{Portal, Prepared, Running, Tag, no_statement},
     settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings},
@@ -18,14 +19,14 @@ use super::{
 };
 use crate::{
     access::{Class, Securable},
-    catalog::CatalogSnapshot,
+    catalog::{CatalogSnapshot, Table},
     ddl::{
-        Pending,
+        Pending, action,
         alter::{Altering, rename_index},
         authorize,
         constraint::Alone,
-        create_table, database, drop_table, family, heirs, index, locks, materialized, missing, object, owner, policy,
-        role, sequence, truncate,
+        create_table, database, domain, drop_table, family, heirs, index, locks, materialized, missing, object, owner,
+        policy, role, sequence, truncate,
     },
     dml::Isolation,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -46,7 +47,8 @@ pub(super) enum SchemaStatement<'a> {
     /// Its text and its tag.
     Define(&'a str, &'static str),
     Sequence(&'a SequenceStatement),
-    Family(&'a pg::AlterFamily),
+    Action(&'a pg::TableAction),
+    Domain(&'a pg::domains::AlterDomain),
     Role(&'a pg::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
@@ -63,7 +65,10 @@ impl SchemaStatement<'_> {
             Self::Sequence(statement) if statement.action == Action::Alter => {
                 authorize::owner(catalog, Class::Sequence, &statement.name)
             }
-            Self::Family(alter) => authorize::family(catalog, alter),
+            Self::Action(action) => authorize::action(catalog, action),
+            Self::Domain(alter) => {
+                Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
+            }
             Self::Materialized(Change::Open { name, .. }) => authorize::owner(catalog, Class::Table, name),
             Self::Materialized(Change::Drop { names, .. }) => authorize::drop(catalog, Class::Table, names),
             Self::Materialized(Change::Close { name, .. }) => {
@@ -114,6 +119,12 @@ impl Session {
             Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
             Statement::Execute { name: Some(_), .. } => Box::pin(self.execute_prepared(statement, single)).await,
             Statement::Lock(lock) => Box::pin(self.lock_tables(lock)).await,
+            Statement::Truncate(truncate) => Box::pin(self.truncate(statement, truncate, single)).await,
+            Statement::AlterTable(alter) if let Some(text) = missing::respelled(&self.snapshot(), alter) => {
+                pg::AlterTable { tag: "ALTER TABLE", steps: vec![pg::alter_table::Step::Text(text)] }
+                    .run(self, single)
+                    .await
+            }
             Statement::Close { cursor } => self.close_cursor(cursor),
             _ => Box::pin(self.schema_change(SchemaStatement::Sql(statement), single)).await,
         }
@@ -162,24 +173,47 @@ impl Session {
     }
 
     async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<Running> {
-        if chain {
-            return Err(SqlError::unsupported("AND CHAIN"));
-        }
         let status = self.transaction.status();
         if status == TransactionStatus::Idle {
+            if chain {
+                let message = format!(
+                    "{} AND CHAIN can only be used in transaction blocks",
+                    if commit { "COMMIT" } else { "ROLLBACK" }
+                );
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            }
             let message = "there is no transaction in progress";
             self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if commit && status != TransactionStatus::Failed {
-            self.hold_cursors().await?;
-            self.commit().await?;
-            return Ok(Running::done("COMMIT"));
+        if chain && status == TransactionStatus::Failed {
+            return Err(SqlError::unsupported("AND CHAIN after an error"));
         }
-        self.end_portals();
-        self.rollback();
-        self.backend.advisory.freed().await;
-        self.transaction.tables.left().await;
-        Ok(Running::done("ROLLBACK"))
+        let commit = commit && status != TransactionStatus::Failed;
+        if commit {
+            self.hold_cursors().await?
+        } else {
+            self.end_portals()
+        }
+        self.end_transaction(commit, chain).await?;
+        Ok(Running::done(if commit { "COMMIT" } else { "ROLLBACK" }))
+    }
+
+    /// Commits or rolls back. `chain`: a transaction with the same modes begins.
+    pub(super) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        let modes =
+            self.transaction.open().filter(|_| chain).map(|open| (open.explicit, open.isolation, open.read_only));
+        if commit {
+            self.commit().await?;
+        } else {
+            self.rollback();
+            self.backend.advisory.freed().await;
+            self.transaction.tables.left().await;
+        }
+        if let Some((explicit, isolation, read_only)) = modes {
+            let open = self.open(explicit)?;
+            (open.isolation, open.read_only) = (isolation, read_only);
+        }
+        Ok(())
     }
 
     fn reset_all(&mut self) {
@@ -418,27 +452,19 @@ impl Session {
         self.text_rows("EXPLAIN", lines.into_iter().map(|line| vec![Datum::text(line)]).collect())
     }
 
-    /// Looks only whether there is what it speaks of. 42P01, 42703.
-    pub(super) fn take_hints(&mut self, hints: &pg::StorageHints) -> SqlResult<Running> {
-        let (schema, name) = &hints.table;
-        let snapshot = self.snapshot();
-        let table = match snapshot.resolve(schema.as_deref(), name) {
-            Ok(table) => table,
-            Err(_) if hints.if_exists => {
-                let message = format!("relation \"{name}\" does not exist, skipping");
-                self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-                return Ok(Running::done("ALTER TABLE"));
-            }
-            Err(error) => return Err(error),
-        };
-        snapshot.check_owner(&Securable::table(table))?;
-        match hints.columns.iter().find(|column| table.position(column).is_none()) {
-            Some(column) => {
-                let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
-                Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message))
-            }
-            None => Ok(Running::done("ALTER TABLE")),
+    /// CREATE TABLE. PostgreSQL's own analysis checks generated columns, and finds the place of an error in the text.
+    pub(super) async fn create_table(&mut self, statement: &Statement, sql: &str, single: bool) -> SqlResult<Running> {
+        let (catalog, facts) = (self.snapshot(), self.facts());
+        let mistake =
+            || Some(SqlError::located(row_engine::names::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?, sql));
+        if create_table::generates(statement) {
+            let is_of_clause = |error: &SqlError| {
+                error.position.is_some() && matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803")
+            };
+            mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
         }
+        let created = self.schema_change(SchemaStatement::Sql(statement), single).await;
+        created.map_err(|error| mistake().filter(|found| found.message == error.message).unwrap_or(error))
     }
 
     /// CREATE, DROP, TRUNCATE, ALTER. One on its own is committed here, and run again after a conflict.
@@ -474,8 +500,16 @@ impl Session {
             SchemaStatement::Sql(statement) => {
                 self.lock_for(&statement.to_string(), |catalog| locks::of(statement, catalog)).await?;
             }
-            SchemaStatement::Family(alter) => {
-                self.lock_for("ALTER TABLE", |catalog| locks::of_family(alter, catalog)).await?;
+            SchemaStatement::Action(action) => {
+                self.lock_for("ALTER TABLE", |catalog| locks::of_action(action, catalog)).await?;
+            }
+            SchemaStatement::Domain(alter) => {
+                let tables = |catalog: &CatalogSnapshot| {
+                    let columns =
+                        domain::find(catalog, alter).into_iter().flat_map(|found| domain::columns(catalog, found.id));
+                    Vec::from_iter(columns.map(|(table, _)| (table.id, Mode::Share)))
+                };
+                self.lock_for("ALTER DOMAIN", tables).await?;
             }
             SchemaStatement::Materialized(change) => {
                 self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
@@ -495,7 +529,8 @@ impl Session {
         Ok(())
     }
 
-    async fn change_schema(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<&'static str> {
+    /// Checks that the session may run a schema change, and takes its locks.
+    pub(super) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let open = self.open(false)?;
         if open.read_only {
@@ -505,7 +540,15 @@ impl Session {
             ));
         }
         statement.authorize(&self.snapshot())?;
-        self.lock_changed(&statement).await?;
+        self.lock_changed(&statement).await
+    }
+
+    pub(super) async fn change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<&'static str> {
+        self.begin_change(statement).await?;
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
@@ -517,46 +560,66 @@ impl Session {
         Arc::make_mut(&mut pending.catalog).search(searched);
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
-        let tag = match statement {
-            SchemaStatement::Sql(statement) => self.change_by(&mut pending, statement, &alone).await?,
-            SchemaStatement::Define(sql, tag) => {
-                self.define(&mut pending, sql, tag).await?;
-                tag
-            }
-            SchemaStatement::Sequence(statement) => self.change_sequence(&mut pending, statement).await?,
-            SchemaStatement::Access(change) => self.change_access(&mut pending, change).await?,
-            SchemaStatement::Role(statement) => {
-                let (tag, notices) = role::run(&mut pending, statement, &self.settings.format)?;
-                self.notices.extend(notices);
-                tag
-            }
-            SchemaStatement::Database(statement) => {
-                let (gateway, all) = (Arc::clone(&self.gateway), self.catalog.current());
-                let notices = database::run(&gateway, &mut pending, statement, &all).await?;
-                self.notices.extend(notices);
-                "DATABASE"
-            }
-            SchemaStatement::Materialized(change) => {
-                let (gateway, facts) = (Arc::clone(&self.gateway), self.facts());
-                let notices = materialized::run(&gateway, &mut pending, change, &facts).await?;
-                self.notices.extend(notices);
-                "MATERIALIZED VIEW"
-            }
-            SchemaStatement::Family(alter) => {
-                let (gateway, facts) = (Arc::clone(&self.gateway), self.facts());
-                let place = family::Place { gateway: &gateway, alone: &alone, facts: &facts };
-                self.notices.extend(family::alter(place, &mut pending, alter).await?);
-                "ALTER TABLE"
-            }
-        };
+        let tag = self.apply(&mut pending, statement, &alone).await?;
+        object::check_changed(&before, &pending)?;
         owner::settle(&before, &mut pending)?;
         authorize::defaults(&before, &pending)?;
         self.schema_changes += 1;
         let open = self.open(false)?;
+        // The rows of a deferred trigger have the columns that their table has now.
+        let is_changed = |table: &&Table| {
+            pending
+                .catalog
+                .by_id(table.id)
+                .is_none_or(|now| (&now.columns, now.storage_id) != (&table.columns, table.storage_id))
+        };
+        if let Some(table) =
+            open.deferred.lock().firing_tables().into_iter().filter_map(|id| before.by_id(id)).find(is_changed)
+        {
+            let message = format!(
+                "cannot {} \"{}\" because it has pending trigger events",
+                tag.replace("TRUNCATE TABLE", "TRUNCATE"),
+                table.name
+            );
+            return Err(SqlError::new(SqlState("55006"), message));
+        }
         // Also when nothing is left of what the transaction had changed.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
         }
+        Ok(tag)
+    }
+
+    /// Makes a statement's changes in `pending`. Returns the command tag.
+    async fn apply(
+        &mut self,
+        pending: &mut Pending,
+        statement: SchemaStatement<'_>,
+        alone: &Alone,
+    ) -> SqlResult<&'static str> {
+        let (gateway, facts) = (Arc::clone(&self.gateway), self.facts());
+        let place = family::Place { gateway: &gateway, alone, facts: &facts };
+        let (tag, notices) = match statement {
+            SchemaStatement::Sql(statement) => return self.change_by(pending, statement, alone).await,
+            SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Sequence(statement) => return self.change_sequence(pending, statement).await,
+            SchemaStatement::Access(change) => return self.change_access(pending, change).await,
+            SchemaStatement::Role(statement) => role::run(pending, statement, &self.settings.format)?,
+            SchemaStatement::Database(statement) => {
+                let all = self.catalog.current();
+                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
+            }
+            SchemaStatement::Materialized(change) => {
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
+            }
+            SchemaStatement::Action(action) => {
+                ("ALTER TABLE", Vec::from_iter(action::run(place, pending, action).await?))
+            }
+            SchemaStatement::Domain(alter) => {
+                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
+            }
+        };
+        self.notices.extend(notices);
         Ok(tag)
     }
 
@@ -616,7 +679,8 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         Ok(match statement {
             Statement::CreateTable(create) => {
-                self.has_temporary |= create.temporary;
+                self.has_temporary |=
+                    create.temporary || RelationName::new(&create.name)?.schema.as_deref() == Some("pg_temp");
                 if family::is_meant(create) {
                     let facts = self.facts();
                     let place = family::Place { gateway: &gateway, alone, facts: &facts };
@@ -688,12 +752,14 @@ impl Session {
             // The one before may have changed it.
             let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(&table));
             heirs::check(&pending.catalog, &table, operation)?;
+            if alter.only {
+                heirs::check_only(&table, operation)?;
+            }
             let notices = altering.change(pending, &table, operation).await?;
             self.notices.extend(notices);
             if !table.family.has_others_rows() {
                 continue;
             }
-            family::check_keys(pending, table.id)?;
             let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
             for heir in below.into_iter().filter(|_| !alter.only) {
                 let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
@@ -704,6 +770,7 @@ impl Session {
                     self.notices.extend(notices);
                 }
             }
+            family::check_keys(pending, table.id)?;
         }
         Ok(())
     }

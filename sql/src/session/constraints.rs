@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Session, TransactionStatus, portal::Running, run::guarded};
+use super::{Session, TransactionStatus, portal::Running, run::guarded, settings::REPLICATION_ROLE};
 use crate::{
     catalog::CatalogSnapshot,
     dml::{Integrity, Links},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
+    row_engine::names,
     statement::ConstraintsStatement,
 };
 
@@ -16,7 +17,8 @@ impl Session {
     pub(super) fn links(&mut self, sql: &str) -> SqlResult<Links> {
         let locking = self.locking(sql)?;
         let catalog = self.snapshot();
-        Ok(Links { catalog, locking, deferred: Arc::clone(&self.open(false)?.deferred) })
+        let replica = self.settings.show(REPLICATION_ROLE)? == "replica";
+        Ok(Links { catalog, locking, replica, deferred: Arc::clone(&self.open(false)?.deferred) })
     }
 
     /// SET CONSTRAINTS. What becomes immediate is checked now.
@@ -55,6 +57,7 @@ impl Session {
         if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
+        Box::pin(self.fire_deferred(all)).await?;
         let links = self.links(sql)?;
         let now_us = self.open(false)?.now_us;
         let (reader, _) = self.reader().await?;
@@ -79,6 +82,14 @@ fn deferrable(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Vec<u
         ids.extend(key.filter(|key| key.is_deferrable()).map(|key| key.id));
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name.name);
         ids.extend(index.filter(|index| index.is_deferrable()).map(|index| index.id));
+    }
+    for trigger in catalog
+        .objects()
+        .filter(|object| object.kind == pg::ObjectKind::Trigger && object.name == name.name && inside(&object.schema))
+    {
+        let Some(deferrable) = names::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id) else { continue };
+        known = true;
+        ids.extend(deferrable.then_some(trigger.id));
     }
     if !known {
         let message = format!("constraint \"{}\" does not exist", name.name);

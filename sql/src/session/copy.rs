@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use pg::{Event, WriteKind};
+use pg::{Timing, WriteKind};
 
 use super::{
     Active, Session, Step,
@@ -554,7 +554,14 @@ fn copied_table<'a>(
         Err(error) => error,
     };
     match snapshot.view(schema.as_deref(), name) {
-        Some(view) if from && snapshot.has_triggers(view.id) => Err(SqlError::unsupported("COPY into a view")),
+        Some(view)
+            if from
+                && snapshot
+                    .objects()
+                    .any(|known| known.kind == pg::ObjectKind::Trigger && known.objects.contains(&view.id)) =>
+        {
+            Err(SqlError::unsupported("COPY into a view"))
+        }
         Some(_) if from => {
             Err(refused("view").with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."))
         }
@@ -594,9 +601,9 @@ fn needs_all_rows(plan: &PlanKind) -> bool {
     let Some((part, change)) = plan.main().and_then(|part| Some((part, part.change.as_ref()?))) else {
         return false;
     };
-    [(true, false), (false, true), (false, false)].into_iter().any(|(before, each_row)| {
-        part.statement.names().has_triggers(change.oid, Event { kind: WriteKind::Insert, before, each_row })
-    })
+    [Timing::BeforeStatement, Timing::AfterRow, Timing::AfterStatement]
+        .into_iter()
+        .any(|timing| part.statement.names().has_triggers(&change.event(WriteKind::Insert), timing))
 }
 
 /// WHERE names a column of the table that is not copied: the rows it is asked about do not have it.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::Statement;
 use futures::future::BoxFuture;
-use pg::ObjectKind;
 
 use super::{
     Session,
@@ -12,7 +11,6 @@ use super::{
     portal::{Portal, Running},
 };
 use crate::{
-    catalog::role::POSTGRES_OID,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
     statement::{Command, CreateAs, parse_one},
@@ -81,7 +79,8 @@ impl Session {
             if create.temporary { "TEMPORARY " } else { "" },
             if create.if_not_exists { "IF NOT EXISTS " } else { "" },
         );
-        let text = format!("CREATE {temporary}TABLE {absent}{} ({})", create.name, columns.join(", "));
+        let text =
+            format!("CREATE {temporary}TABLE {absent}{} ({}) {}", create.name, columns.join(", "), create.on_commit);
         let Command::Sql(statement) = parse_one(&text)? else { return Err(SqlError::internal("no CREATE TABLE")) };
         let skipped = |session: &Session| {
             let is_it =
@@ -105,39 +104,5 @@ impl Session {
         let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
         self.start(&mut portal, false).await
-    }
-
-    /// Drops the session's temporary tables.
-    pub(super) async fn drop_temporary(&mut self) {
-        if !std::mem::take(&mut self.has_temporary) {
-            return;
-        }
-        let schema = self.temporary_schema();
-        let snapshot = self.catalog.of(self.backend.database.id);
-        let tables = snapshot.tables().filter(|table| table.schema == schema);
-        let name = |name: &str| format!("{}.{}", quoted(&schema), quoted(name));
-        let names: Vec<String> = tables.map(|table| name(&table.name)).collect();
-        let sequences = snapshot.sequences().filter(|sequence| sequence.schema == schema && sequence.owner.is_none());
-        let sequences: Vec<String> = sequences.map(|sequence| name(&sequence.name)).collect();
-        let views = snapshot.objects().filter(|view| view.kind == ObjectKind::View && view.schema == schema);
-        let views: Vec<String> = views.map(|view| name(&view.name)).collect();
-        // They may belong to any role that the session has acted as.
-        let Ok(depth) = self.enter_frame(&[], Some(POSTGRES_OID)) else { return };
-        if !views.is_empty() {
-            let drop = format!("DROP VIEW {} CASCADE", views.join(", "));
-            let dropped = Box::pin(self.schema_change(SchemaStatement::Define(&drop, "DROP VIEW"), true)).await;
-            if let Err(error) = dropped {
-                tracing::warn!(schema, %error, "temporary views stay until their gateway is looked after");
-            }
-        }
-        for (kind, names) in [("TABLE", names), ("SEQUENCE", sequences)] {
-            let drop = format!("DROP {kind} {} CASCADE", names.join(", "));
-            let Some(Ok(Command::Sql(statement))) = (!names.is_empty()).then(|| parse_one(&drop)) else { continue };
-            if let Err(error) = Box::pin(self.schema_change(SchemaStatement::Sql(&statement), true)).await {
-                tracing::warn!(schema, %error, "temporary relations stay until their gateway is looked after");
-            }
-        }
-        self.leave_frames(depth);
-        self.notices.retain(|notice| notice.severity == Severity::Error);
     }
 }

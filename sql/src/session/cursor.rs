@@ -15,11 +15,12 @@ use super::{
     Session, Step,
     portal::{Hold, Portal, Prepared, Progress, Running, Source, Tag, check_count},
     scroll::CursorRows,
-    step::{Field, RowBatch},
+    step::{Field, RowBatch, RowShape},
 };
 use crate::{
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, folded},
+    row_engine::{self, RowPlan},
     statement::{Command, DeclareStatement},
     types::{Datum, PgType},
 };
@@ -72,7 +73,10 @@ impl Session {
     /// The columns that FETCH and EXECUTE give; `None` for any other statement.
     pub(super) fn named_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
         match command {
-            Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
+            Command::Fetch(fetch) if !fetch.moves => match self.portals.get(&fetch.name) {
+                Some(portal) => portal.plan.fields.clone(),
+                None => self.refcursor_plan(&fetch.name).ok()?.fields.map(Into::into),
+            },
             Command::Sql(statement) => {
                 let Statement::Execute { name: Some(name), .. } = &**statement else { return None };
                 let name = RelationName::new(name).ok()?.name;
@@ -85,12 +89,12 @@ impl Session {
     /// FETCH and MOVE: starts the cursor's query at its first use.
     pub(super) fn fetch_from<'a>(&'a mut self, fetch: &'a Fetch) -> Boxed<'a, Running> {
         Box::pin(async move {
+            if !self.portals.contains_key(&fetch.name) {
+                return self.fetch_refcursor(fetch);
+            }
             let mut running = Running::with_tag(Tag::Fetch);
             // Rows further on are streamed.
             if let (Motion::By(count @ 1..), false) = (fetch.motion, fetch.moves) {
-                if !self.portals.contains_key(&fetch.name) {
-                    return Err(no_cursor(&fetch.name));
-                }
                 let left = (count < i64::MAX).then_some(count.unsigned_abs());
                 running.source = Source::Cursor { name: fetch.name.clone(), left };
                 return Ok(running);
@@ -104,6 +108,23 @@ impl Session {
             }
             Ok(running)
         })
+    }
+
+    fn refcursor_plan(&self, name: &str) -> SqlResult<RowPlan> {
+        let statement = self.transaction.cursors.lock().statement(name)?;
+        RowPlan::shown(Arc::unwrap_or_clone(statement), &self.snapshot(), "")
+    }
+
+    /// FETCH and MOVE of a cursor that a function has opened.
+    fn fetch_refcursor(&self, fetch: &Fetch) -> SqlResult<Running> {
+        let plan = self.refcursor_plan(&fetch.name)?;
+        let rows = self.transaction.cursors.lock().fetch(&fetch.name, fetch.motion)?;
+        if fetch.moves {
+            return Ok(Running::done(format!("MOVE {}", rows.len())));
+        }
+        let types = plan.fields.iter().flatten().map(|field| field.column_type).collect();
+        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+        Ok(super::run::few(shape, row_engine::shown(&plan, rows.len(), rows, &self.facts())?, Tag::Fetch))
     }
 
     /// Moves a cursor: the rows that it comes over, or the one that it was sent to.
@@ -214,11 +235,14 @@ impl Session {
         match cursor {
             CloseCursor::All => {
                 self.portals.clear();
+                self.transaction.cursors.lock().close_since(0);
                 Ok(Running::done("CLOSE CURSOR ALL"))
             }
             CloseCursor::Specific { name } => {
                 let name = folded(name);
-                self.portals.remove(&name).ok_or_else(|| no_cursor(&name))?;
+                if self.portals.remove(&name).is_none() {
+                    self.transaction.cursors.lock().close(&name)?;
+                }
                 Ok(Running::done("CLOSE CURSOR"))
             }
         }

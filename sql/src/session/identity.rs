@@ -9,7 +9,7 @@
 
 use super::{
     Session, Startup,
-    settings::{Identity, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION},
+    settings::{Identity, REPLICATION_ROLE, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION},
     start_options,
 };
 use crate::{
@@ -38,6 +38,9 @@ impl Session {
     /// Changes a setting, for SET, RESET and `set_config`. `value`: `None` is the session's first value. `local`: until the transaction ends.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
+        if value.is_some() {
+            self.check_setting(name, self.settings.actor().user)?;
+        }
         self.before_setting();
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
@@ -55,6 +58,14 @@ impl Session {
             self.after_setting(name);
         }
         Ok(())
+    }
+
+    /// 42501 for a setting that only superusers may change.
+    fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
+        match name.eq_ignore_ascii_case(REPLICATION_ROLE) && !self.snapshot().roles().is_superuser(user) {
+            true => Err(denied(format!("permission denied to set parameter \"{REPLICATION_ROLE}\""))),
+            false => Ok(()),
+        }
     }
 
     /// 22023 for an unknown role, 42501 for a role that the session may not become.
@@ -84,7 +95,7 @@ impl Session {
             _ if role == login || catalog.roles().is_superuser(login) => {
                 Ok(Identity { session_user: role, role: None })
             }
-            _ => Err(denied("permission denied to set session authorization")),
+            _ => Err(denied(format!("permission denied to set session authorization \"{name}\""))),
         }
     }
 
@@ -103,6 +114,9 @@ impl Session {
         // The end of the transaction must not bring the frame's settings back.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
+        for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
+            self.check_setting(name, user.unwrap_or(catalog.user()))?;
+        }
         let user = user.map(|user| (user, catalog.roles().name_of(user)));
         self.settings.enter_frame(settings, user).inspect_err(|_| self.leave_frames(depth))?;
         Ok(depth)

@@ -23,6 +23,8 @@
 //! | `extended` | the messages of the extended protocol |
 //! | `called` | functions that ask the session |
 //! | `tables` | system tables about the session |
+//! | `temporary` | the end of temporary tables |
+//! | `triggers` | triggers of TRUNCATE, deferred triggers |
 
 pub mod backend;
 mod batch;
@@ -53,7 +55,9 @@ mod start_options;
 pub mod step;
 mod table_locks;
 mod tables;
+mod temporary;
 mod transaction;
+mod triggers;
 mod zone;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -155,7 +159,13 @@ impl Session {
         let backend = gateway.enter((startup, role, database), &catalog);
         let me = SessionId { gateway: gateway.id(), pid: backend.pid };
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
-        let transaction = Transaction { state: State::Idle, fence: catalog.fence(backend.pid), tables };
+        let transaction = Transaction {
+            state: State::Idle,
+            fence: catalog.fence(backend.pid),
+            tables,
+            cursors: Default::default(),
+            procedure_catalog: None,
+        };
         let mut session = Session {
             gateway,
             catalog,

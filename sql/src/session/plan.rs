@@ -52,8 +52,6 @@ pub enum PlanKind {
     CreateAs(Arc<CreateAs>),
     /// CREATE TABLE with LIKE.
     CreateLike(Arc<pg::CreateLike>),
-    /// ALTER TABLE about PostgreSQL's storage alone.
-    StorageHints(Arc<pg::StorageHints>),
     /// COPY.
     Copy(Arc<CopyStatement>),
     /// DECLARE.
@@ -214,7 +212,7 @@ impl StatementPlan {
     }
 
     fn rows(plan: RowPlan, catalog: &CatalogSnapshot) -> Self {
-        let writes = plan.changes().next().is_some();
+        let writes = plan.parts.iter().any(|part| part.statement.write().is_some());
         let linked = plan.changes().map(Linked::of_rows).max().unwrap_or(Linked::No);
         // What a function writes is known when it runs.
         let (linked, mode) = if plan.calls { (Linked::Keys, Mode::RowExclusive) } else { (linked, Mode::AccessShare) };
@@ -408,9 +406,7 @@ impl StatementPlanner {
                 let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
                 return Ok(StatementPlan { param_types: query.param_types, ..plan });
             }
-            Command::StorageHints(hints) => {
-                return Ok(StatementPlan::plain(PlanKind::StorageHints(Arc::clone(hints))));
-            }
+
             Command::CreateLike(create) => {
                 return Ok(StatementPlan::plain(PlanKind::CreateLike(Arc::clone(create))));
             }

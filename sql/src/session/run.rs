@@ -11,6 +11,7 @@ use std::{
 };
 
 use arrow::record_batch::RecordBatch;
+use datafusion::sql::sqlparser::ast::Statement;
 use kv::Txn;
 use pg::{WriteKind, authority::Authority};
 
@@ -99,6 +100,7 @@ impl Session {
     pub(super) fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         self.backend.runs(sql, self.gateway.now_us());
         self.backend.cancel.reset();
+        self.transaction.procedure_catalog = None;
         let timeout = self.settings.milliseconds("statement_timeout");
         let now = self.gateway.config().clock.now();
         self.deadline = (timeout > 0).then(|| now + Duration::from_millis(timeout));
@@ -124,6 +126,9 @@ impl Session {
         match portal.plan.kind.clone() {
             PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
             PlanKind::Own(statement) => statement.run(self, single).await,
+            PlanKind::Command(statement) if let Statement::CreateTable(_) = &*statement => {
+                Box::pin(self.create_table(&statement, sql, single)).await
+            }
             PlanKind::Command(statement) => match portal.plan.as_of.clone() {
                 None => Box::pin(self.command(&statement, single)).await,
                 Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
@@ -136,7 +141,7 @@ impl Session {
                 self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
             }
             PlanKind::CreateLike(create) => self.create_like(&create, sql, single).await,
-            PlanKind::StorageHints(hints) => self.take_hints(&hints),
+
             PlanKind::Copy(copy) => self.copy(&copy, single).await,
             PlanKind::Declare(declare) => {
                 let types = portal.plan.param_types.clone();
@@ -169,7 +174,7 @@ impl Session {
             self.fail(single);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
             let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RepeatUnknown));
-            if !single || !again || retries == MAX_RETRIES {
+            if !single || !again || self.transaction.procedure_catalog.is_some() || retries == MAX_RETRIES {
                 return Err(error);
             }
             retries += 1;
@@ -265,22 +270,29 @@ impl Session {
                 self.replan(portal, &snapshot)?;
             }
             portal.plan.check_privileges()?;
-            let catalog = &self.catalog;
-            let planned = match &self.transaction.state {
-                State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
-                _ => snapshot.version,
-            };
             let past = portal.plan.as_of.is_some() || self.is_past();
-            let fence = &self.transaction.fence;
-            let entered = fence.enter(&portal.plan.tables, past, planned, || catalog.current_version());
-            fence.check()?;
-            match entered {
+            match self.enter_fence(&portal.plan.tables, &snapshot, past)? {
                 Entered::Yes => return Ok(None),
                 Entered::Blocked(table, mode) => return Ok(Some((table, mode))),
                 Entered::Stale => {}
             }
             self.rebase();
         }
+    }
+
+    /// Enters the fence of tables as `snapshot` describes them.
+    pub(super) fn enter_fence(
+        &self,
+        tables: &[(u32, Mode)],
+        snapshot: &CatalogSnapshot,
+        past: bool,
+    ) -> SqlResult<Entered> {
+        let planned = match &self.transaction.state {
+            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            _ => snapshot.version,
+        };
+        let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
+        self.transaction.fence.check().map(|()| entered)
     }
 
     /// Plans a portal's statement again, for another version of the catalog.
@@ -425,7 +437,11 @@ impl Session {
                     let tag = tag(&rows);
                     return Ok(few(shape, rows, tag));
                 }
-                Err(error) if row_engine::is_limit(&error) && written() == before => {
+                Err(error)
+                    if row_engine::is_limit(&error)
+                        && written() == before
+                        && self.transaction.procedure_catalog.is_none() =>
+                {
                     large.store(true, Ordering::Relaxed);
                 }
                 Err(error) => return Err(error),
@@ -586,7 +602,7 @@ fn given(mut running: Running, shape: Arc<RowShape>, batches: impl IntoIterator<
     running
 }
 
-fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
+pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
     let mut running = Running::with_tag(tag);
     let count = match (shape.types.len(), &running.tag) {
         // Rows without columns are rows.

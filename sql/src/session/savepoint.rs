@@ -50,6 +50,7 @@ impl Session {
 
     /// A place to go back to, in any transaction.
     pub(super) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
+        let cursors = self.transaction.cursors.lock().mark();
         let txn = self.txn().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
         let said = self.backend.pending.lock().place();
@@ -65,7 +66,7 @@ impl Session {
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();
         let place = txn.savepoint();
-        open.savepoints.push(Savepoint { name, place, advisory, tables, schema, said, settings, deferred });
+        open.savepoints.push(Savepoint { name, place, advisory, tables, schema, said, settings, deferred, cursors });
         Ok(())
     }
 
@@ -123,6 +124,7 @@ impl Session {
         self.transaction.tables.end_since(locked);
         self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
+        self.transaction.cursors.lock().close_since(open.savepoints[at].cursors);
         let (values, ended) = open.savepoints[at].settings.clone();
         // Without a change before the savepoint the end of the transaction finds what it is now.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };

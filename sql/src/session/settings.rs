@@ -53,6 +53,9 @@ struct Row {
     reported: bool,
 }
 
+/// `replica` turns foreign keys and ordinary triggers off.
+pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
+
 const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
 
 const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> Row {
@@ -91,6 +94,7 @@ const ROWS: &[Row] = &[
     row("transaction_deferrable", "off", BOOL, false),
     row("default_transaction_deferrable", "off", BOOL, false),
     row("synchronous_commit", "on", Kind::OneOf(&["on", "remote_apply", "remote_write"]), false),
+    row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
     row("row_security", "on", BOOL, false),
     row("check_function_bodies", "on", BOOL, false),
     row("default_table_access_method", "heap", Kind::Free, false),

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::{Session, TransactionStatus, settings::Values};
 use crate::{
-    catalog::{CatalogSnapshot, Fence, garbage, store},
+    catalog::{CatalogSnapshot, Fence, garbage, learned, store},
     ddl::{Pending, restore},
     dml::{
         Isolation, Target,
@@ -77,6 +77,8 @@ pub(super) struct Savepoint {
     pub settings: (Values, Option<ChangedSettings>),
     /// The checks for COMMIT at that time.
     pub deferred: Place,
+    /// Of the cursors of functions.
+    pub cursors: u64,
 }
 
 pub(super) enum State {
@@ -95,6 +97,10 @@ pub(super) struct Transaction {
     pub fence: Arc<Fence>,
     /// Its strong table locks.
     pub tables: Arc<TableLocks>,
+    /// The cursors that functions have opened.
+    pub cursors: pg::refcursors::SharedCursors,
+    /// The catalog of the transaction that a procedure has begun during the client's statement. Such a statement must not run again.
+    pub procedure_catalog: Option<Arc<CatalogSnapshot>>,
 }
 
 /// 25P02.
@@ -276,7 +282,11 @@ impl Session {
         if !matches!(self.transaction.state, State::Open(_)) {
             return self.commit_open().await;
         }
-        if let Err(error) = self.check_deferred("COMMIT", true).await {
+        let mut ready = self.check_deferred("COMMIT", true).await;
+        if ready.is_ok() && self.has_temporary {
+            ready = Box::pin(self.run_commit_actions()).await;
+        }
+        if let Err(error) = ready {
             self.rollback();
             return Err(error);
         }
@@ -425,6 +435,9 @@ impl Session {
 
     fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
+            // The transaction may have altered types.
+            let database = self.backend.database.id;
+            learned::learn(database, self.catalog.of(database).objects());
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
@@ -442,6 +455,7 @@ impl Session {
             self.changes.extend(changes);
         }
         self.transaction.fence.end();
+        self.transaction.cursors.lock().close_since(0);
         self.backend.ends();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);

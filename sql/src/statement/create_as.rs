@@ -17,6 +17,8 @@ pub struct CreateAs {
     pub columns: Vec<String>,
     /// TEMPORARY.
     pub temporary: bool,
+    /// The clause ON COMMIT, or nothing.
+    pub on_commit: String,
     /// IF NOT EXISTS.
     pub if_not_exists: bool,
     /// Where the rows come from.
@@ -112,6 +114,9 @@ pub fn parse(sql: &str) -> SqlResult<Option<CreateAs>> {
         columns,
         temporary,
         if_not_exists,
+        on_commit: outside(&tokens[..at], Keyword::ON)
+            .map_or("", |on| text(sql, &tokens[on], tokens.get(at)))
+            .to_owned(),
         query: text(sql, first, behind).to_owned(),
         with_data: cut != Some(3),
     }))
@@ -140,6 +145,7 @@ pub fn parse_into(sql: &str) -> SqlResult<Option<CreateAs>> {
     let before = text(sql, &tokens[0], Some(&tokens[at]));
     let after = tokens.get(end).map_or("", |token| text(sql, token, None));
     Ok(Some(CreateAs {
+        on_commit: String::new(),
         name: text(sql, name, tokens.get(end)).to_owned(),
         columns: Vec::new(),
         temporary,

@@ -60,8 +60,6 @@ pub enum Command {
     CreateAs(Arc<CreateAs>),
     /// CREATE TABLE with LIKE.
     CreateLike(Arc<pg::CreateLike>),
-    /// ALTER TABLE about PostgreSQL's storage alone.
-    StorageHints(Arc<pg::StorageHints>),
     /// What sqlparser understands.
     Sql(Arc<ast::Statement>),
     /// The same at a time of the past: a query, BEGIN or SET TRANSACTION; its text without the time.

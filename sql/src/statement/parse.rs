@@ -139,7 +139,7 @@ fn defines(body: &str) -> Option<&'static str> {
     let kind = words
         .by_ref()
         .map(str::to_ascii_uppercase)
-        .find(|word| !matches!(word.as_str(), "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "RECURSIVE"))?;
+        .find(|word| !matches!(word.as_str(), "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "RECURSIVE" | "CONSTRAINT"))?;
     // Of an operator class.
     let is_part = matches!(words.next().map(str::to_ascii_uppercase).as_deref(), Some("CLASS" | "FAMILY"));
     let known = KINDS.iter().find(|(known, _)| *known == kind && !(kind == "OPERATOR" && is_part));
@@ -294,10 +294,6 @@ fn by_grammar(sql: &str, error: ParserError) -> SqlResult<Command> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     match parsed.as_slice() {
         [one] if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Ok(Command::Rows),
-        [one] if one.text().get(..6).is_some_and(|word| word.eq_ignore_ascii_case("alter ")) => {
-            let hints = pg::StorageHints::parse(sql)?.map(|hints| Command::StorageHints(Arc::new(hints)));
-            hints.ok_or_else(|| SqlError::unsupported(first_words(one.text())))
-        }
         [one] => Err(SqlError::unsupported(first_words(one.text()))),
         _ => Err(syntax(error, sql)),
     }

@@ -94,7 +94,7 @@ impl Integrity<'_> {
             names.iter().enumerate().map(one).collect::<Vec<_>>().join(between)
         };
         let all = |value: &str| names.iter().map(|name| format!("{name} = {value}")).collect::<Vec<_>>().join(", ");
-        let (table, children) = (format!("{}.{}", quoted(&child.schema), quoted(&child.name)), equal(1, " AND "));
+        let (table, children) = (format!("ONLY {}.{}", quoted(&child.schema), quoted(&child.name)), equal(1, " AND "));
         let statement = |gone: &Gone| {
             let text = match (action, &gone.new) {
                 (Action::Cascade, None) => format!("DELETE FROM {table} WHERE {children}"),

@@ -141,7 +141,8 @@ impl Integrity<'_> {
     ) -> SqlResult<bool> {
         let Some(value) = self.reader.txn(child.storage_id).get(row_key).await? else { return Ok(false) };
         let row = TableCodec::new(child).decode(row_key, &value)?;
-        Ok(at(&row, &key.columns) == values)
+        let types = types_of(child, &key.columns);
+        Ok(name_of(&at(&row, &key.columns), &types) == name_of(values, &types))
     }
 
     async fn check_parents(
@@ -184,6 +185,11 @@ impl Integrity<'_> {
             Some(row) => {
                 let types = types_of(parent, &key.referenced);
                 let values = converted(&at(&row, &key.columns), &types, self.settings)?;
+                // A partition reports the constraint that it has from its table.
+                let catalog = &self.links.catalog;
+                let inherited =
+                    std::iter::successors(Some((child, key)), |(table, key)| catalog.inherited_key(table, key));
+                let (child, key) = inherited.last().unwrap_or((child, key));
                 Err(referenced(child, parent, key, &values.unwrap_or_default()))
             }
         }

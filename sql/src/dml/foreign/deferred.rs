@@ -1,9 +1,11 @@
 //! What a transaction leaves to be checked at COMMIT, and SET CONSTRAINTS.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pg::{Firing, TriggerModes};
 
 use super::{
-    Integrity,
+    Integrity, Links,
     checks::{Check, Subject},
 };
 use crate::{
@@ -19,6 +21,9 @@ const MAX_CHECKS: usize = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Deferred {
     checks: Vec<Check>,
+    /// The firings of deferred triggers, each with the round in which it has fired. ROLLBACK TO undoes the later rounds.
+    firings: Vec<(Firing, Option<u64>)>,
+    rounds: u64,
     modes: Modes,
 }
 
@@ -30,6 +35,12 @@ struct Modes {
 }
 
 impl Modes {
+    fn defers(&self, firing: &Firing) -> bool {
+        firing.deferred.is_some_and(|trigger| {
+            self.named.get(&trigger.id).copied().or(self.all).unwrap_or(trigger.initially_deferred)
+        })
+    }
+
     /// What concerns a constraint that is gone is not put off, and forgotten.
     fn puts_off(&self, check: &Check, catalog: &CatalogSnapshot) -> bool {
         let said = self.named.get(&check.key).copied().or(self.all);
@@ -44,6 +55,8 @@ impl Modes {
 #[derive(Clone, Debug)]
 pub struct Place {
     checks: usize,
+    firings: usize,
+    rounds: u64,
     modes: Modes,
 }
 
@@ -70,7 +83,32 @@ impl Deferred {
 
     /// Nothing waits.
     pub fn is_empty(&self) -> bool {
-        self.checks.is_empty()
+        self.checks.is_empty() && self.firings.is_empty()
+    }
+
+    /// The ids of the tables whose triggers wait.
+    pub fn firing_tables(&self) -> BTreeSet<u32> {
+        self.firings
+            .iter()
+            .filter(|(_, round)| round.is_none())
+            .filter_map(|(firing, _)| pg::oids::id_of(firing.event.relation))
+            .collect()
+    }
+
+    /// The firings that are not deferred any more, or all. Neighbours of one trigger and one event become one firing.
+    pub fn take_firings(&mut self, all: bool) -> Vec<Firing> {
+        self.rounds += 1;
+        let mut due: Vec<Firing> = Vec::new();
+        for (firing, round) in
+            self.firings.iter_mut().filter(|(firing, round)| round.is_none() && (all || !self.modes.defers(firing)))
+        {
+            *round = Some(self.rounds);
+            match due.last_mut().filter(|last| (&last.event, last.deferred) == (&firing.event, firing.deferred)) {
+                Some(last) => last.rows.extend_from_slice(&firing.rows),
+                None => due.push(firing.clone()),
+            }
+        }
+        due
     }
 
     /// SET CONSTRAINTS ALL.
@@ -85,12 +123,14 @@ impl Deferred {
 
     /// For ROLLBACK TO.
     pub fn place(&self) -> Place {
-        Place { checks: self.checks.len(), modes: self.modes.clone() }
+        Place { checks: self.checks.len(), firings: self.firings.len(), rounds: self.rounds, modes: self.modes.clone() }
     }
 
     /// ROLLBACK TO.
     pub fn roll_back_to(&mut self, place: &Place) {
         self.checks.truncate(place.checks);
+        self.firings.truncate(place.firings);
+        self.firings.iter_mut().for_each(|(_, round)| *round = round.filter(|round| *round <= place.rounds));
         self.modes = place.modes.clone();
     }
 
@@ -105,6 +145,25 @@ impl Deferred {
                 }
             }
         }
+    }
+}
+
+impl TriggerModes for Links {
+    fn is_replica(&self) -> bool {
+        self.replica
+    }
+
+    fn defer(&self, firing: Firing) -> pg::Result<bool> {
+        let mut deferred = self.deferred.lock();
+        if !deferred.modes.defers(&firing) {
+            return Ok(false);
+        }
+        if deferred.firings.len() == MAX_CHECKS {
+            let message = format!("a transaction defers triggers for at most {MAX_CHECKS} rows");
+            return Err(pg::Error::new(pg::SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        deferred.firings.push((firing, None));
+        Ok(true)
     }
 }
 

@@ -100,6 +100,15 @@ pub struct Links {
     pub locking: RowLocking,
     /// What the transaction has put off.
     pub deferred: Arc<Mutex<Deferred>>,
+    /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
+    pub replica: bool,
+}
+
+impl Links {
+    /// Changes of the table's rows are checked against foreign keys, and run their actions.
+    fn enforces(&self, table: &Table) -> bool {
+        !self.replica && !table.family.keys_disabled
+    }
 }
 
 /// Keeps foreign keys and deferrable unique constraints, for one statement or at COMMIT.
@@ -145,8 +154,11 @@ impl Integrity<'_> {
                 let message = format!("a statement changes at most {MAX_ROWS} rows through foreign keys");
                 return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
-            new_children(&table, &pairs, &mut checks)?;
             unique::new_values(&table, &pairs, &mut checks)?;
+            if !self.links.enforces(&table) {
+                continue;
+            }
+            new_children(&table, &pairs, &mut checks)?;
             for (child, key) in self.referring(&table) {
                 let gone = gone_keys(&table, &key, &pairs)?;
                 self.guard(&table, &gone)?;
@@ -176,7 +188,9 @@ impl Integrity<'_> {
     /// those.
     pub async fn settle_some(&self, table: &Table, rows: &[Vec<Datum>], later: &mut Later) -> SqlResult<()> {
         let (mut checks, pairs) = (Vec::new(), Pair::inserted(rows));
-        new_children(table, &pairs, &mut checks)?;
+        if self.links.enforces(table) {
+            new_children(table, &pairs, &mut checks)?;
+        }
         if !later.bulk {
             unique::new_values(table, &pairs, &mut checks)?;
         }
@@ -217,7 +231,9 @@ impl Integrity<'_> {
     /// The constraints that reference a table.
     fn referring(&self, table: &Table) -> Vec<(Table, ForeignKeyDescriptor)> {
         let children = table.family.referrers.iter().filter_map(|id| self.links.catalog.by_id(*id));
+        // The partitions of a table have its constraints, and its rows.
         children
+            .filter(|child| child.family.partitioned_by.is_none())
             .flat_map(|child| {
                 let keys = child.foreign_keys.iter().filter(|key| key.parent == table.id);
                 keys.map(|key| (Arc::clone(child), key.clone()))

@@ -335,7 +335,9 @@ impl Names {
                 Ok(shown) => shown.plain,
                 Err(_) => format!("({})", check.expr),
             };
-            return Datum::text(format!("CHECK ({shown})"));
+            let (no_inherit, not_valid) =
+                (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
+            return Datum::text(format!("CHECK ({shown}){no_inherit}{not_valid}"));
         }
         if let Some(definition) = self.foreign_key_definition(datum) {
             return definition;

@@ -317,6 +317,7 @@ fn pg_index(snapshot: &CatalogSnapshot) -> SystemTable {
 fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
     let mut push = |table: &TableDescriptor, id: u32, name: &str, (kind, deferral), index: u32, columns: Datum| {
+        let check = table.checks.iter().find(|check| oids::of(check.id) == id);
         rows.push(&[
             ("oid", oid(id)),
             ("conname", text(name)),
@@ -324,7 +325,7 @@ fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
             ("contype", text(kind)),
             ("condeferrable", truth(deferral != Deferral::Never)),
             ("condeferred", truth(deferral == Deferral::Deferred)),
-            ("convalidated", truth(true)),
+            ("convalidated", truth(check.is_none_or(|check| !check.not_valid))),
             ("conrelid", oid(oids::of(table.id))),
             ("contypid", oid(0)),
             ("conindid", oid(index)),
@@ -335,7 +336,7 @@ fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
             ("confmatchtype", text(" ")),
             ("coninhcount", int4(0)),
             ("conislocal", truth(true)),
-            ("connoinherit", truth(true)),
+            ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
             ("conkey", columns),
         ]);
     };

@@ -8,7 +8,11 @@ mod materialized;
 use std::{fmt, sync::Arc};
 
 use futures::future::BoxFuture;
-use pg::settings::{Assignment, SetRole};
+use pg::{
+    alter_table::Step,
+    domains::AlterDomain,
+    settings::{Assignment, SetRole},
+};
 
 use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
 use crate::{
@@ -36,10 +40,12 @@ pub(super) enum Read {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
 /// By the words that they may begin with.
-const READERS: [(&[&str], Reader); 9] = [
+const READERS: [(&[&str], Reader); 10] = [
     (&["GRANT", "REVOKE", "REASSIGN", "CREATE", "ALTER", "DROP", "COMMENT"], access::read),
     (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
+    (&["ALTER"], |sql, _| Ok(pg::AlterTable::parse(sql)?.map(shared))),
+    (&["ALTER"], |sql, _| Ok(AlterDomain::parse(sql)?.map(shared))),
     (&["CREATE", "REFRESH", "ALTER", "DROP"], |sql, _| Ok(statement::materialized::parse(sql)?.map(shared))),
     (&["SET"], |sql, body| Ok(constraints::parse(sql, body)?.map(shared))),
     (&["CREATE", "ALTER"], |sql, body| Ok(borders::parse(sql, body)?.map(shared))),
@@ -50,13 +56,6 @@ const READERS: [(&[&str], Reader); 9] = [
     (&["CREATE", "ALTER", "DROP", "GRANT", "REVOKE"], |sql, body| match pg::RoleStatement::is_begun_by(body) {
         true => Ok(pg::RoleStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
         false => Ok(None),
-    }),
-    (&["ALTER"], |sql, body| {
-        let words = body.to_ascii_lowercase();
-        match ["partition", "inherit", "schema"].iter().any(|word| words.contains(word)) {
-            true => Ok(pg::AlterFamily::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
-            false => Ok(None),
-        }
     }),
 ];
 
@@ -103,9 +102,28 @@ impl OwnStatement for pg::RoleStatement {
     }
 }
 
-impl OwnStatement for pg::AlterFamily {
+impl OwnStatement for pg::AlterTable {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
-        Box::pin(session.schema_change(SchemaStatement::Family(self), single))
+        Box::pin(async move {
+            for step in &self.steps {
+                match step {
+                    Step::Read(action) => drop(
+                        session.schema_change(SchemaStatement::Action(action), single && self.steps.len() == 1).await?,
+                    ),
+                    Step::Text(text) => drop(session.run_utility(text).await.map_err(SqlError::without_position)?),
+                }
+            }
+            if single {
+                session.commit().await?;
+            }
+            Ok(Running::done(self.tag))
+        })
+    }
+}
+
+impl OwnStatement for AlterDomain {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(session.schema_change(SchemaStatement::Domain(self), single))
     }
 }
 

@@ -1,0 +1,113 @@
+//! ALTER DOMAIN. The tables with a column of the domain are locked, and their rows must keep a new constraint.
+
+use std::sync::Arc;
+
+use pg::{
+    ObjectKind,
+    domains::{AlterDomain, DomainChange},
+    oids::object_of,
+};
+
+use super::{Pending, alter, check, family::Place, object, validate};
+use crate::{
+    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, descriptor::CheckDescriptor, store},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    row_engine::names,
+};
+
+/// The type that the statement names. 42704.
+pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<&'a Object> {
+    let (schema, name) = &alter.name;
+    let within = |schema: &str| catalog.named(ObjectKind::Type, schema, name);
+    let found = schema.as_deref().map_or_else(|| catalog.searched().schemas().find_map(within), within);
+    found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist")))
+}
+
+/// The columns whose type is made of the type with this object id, by table and position.
+pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Table, usize)> {
+    catalog.tables().flat_map(move |table| {
+        let own = table
+            .visible()
+            .filter(move |(_, column)| catalog.parts_of_type(column.column_type.pg_type.oid()).contains(&id));
+        own.map(move |(at, _)| (table, at))
+    })
+}
+
+/// Runs the statement in `pending`. Returns its notice.
+pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
+    let old = Arc::clone(find(&pending.catalog, alter)?);
+    let clauses =
+        match names::about(old.id, &pending.catalog)?.altered_domain(old.id, &alter.change).map_err(SqlError::from) {
+            Err(error)
+                if error.sqlstate == SqlState::UNDEFINED_OBJECT
+                    && matches!(alter.change, DomainChange::Drop(_, true)) =>
+            {
+                return Ok(Some(SqlError::notice(
+                    Severity::Notice,
+                    SqlState::SUCCESS,
+                    format!("{}, skipping", error.message),
+                )));
+            }
+            clauses => clauses?,
+        };
+    let create = |name: &str| format!("CREATE DOMAIN {}.{} {clauses}", quoted(&old.schema), quoted(name));
+    // A trial under another name finds the errors and the dependencies.
+    let id = store::allocate_ids(place.gateway.client(), 1).await?;
+    let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
+    let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;
+    let mut names = Arc::unwrap_or_clone(names::of(parsed.text(), &pending.catalog)?);
+    let defined = names.define(&parsed, id, place.facts);
+    let defined = defined
+        .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
+    super::authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    let made = defined.made.ok_or_else(unmade)?;
+    for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
+        check_rows(place, &pending.catalog, column, (&old, &alter.change)).await?;
+    }
+    let comments = old.statements.iter().filter(|text| pg::definitions::is_comment(text)).cloned();
+    pending.put_object(Arc::new(ObjectDescriptor {
+        statements: std::iter::once(create(&old.name)).chain(comments).collect(),
+        path: pending.catalog.searched().path.to_vec(),
+        version: old.version + 1,
+        tables: made.tables,
+        objects: made.objects,
+        ..ObjectDescriptor::clone(&old)
+    }));
+    object::check_apart(&pending.catalog, &[old.id])?;
+    names::about(old.id, &pending.catalog).map(|_| None)
+}
+
+async fn check_rows(
+    place: Place<'_>,
+    catalog: &CatalogSnapshot,
+    (table, at): (&Table, usize),
+    (domain, change): (&Object, &DomainChange),
+) -> SqlResult<()> {
+    let (condition, state, found) = match change {
+        DomainChange::NotNull(true) => ("num_nulls(value) = 0", SqlState::NOT_NULL_VIOLATION, "null values"),
+        DomainChange::Add(_, condition) => {
+            (condition.as_str(), SqlState::CHECK_VIOLATION, "values that violate the new constraint")
+        }
+        _ => return Ok(()),
+    };
+    let column = &table.columns[at];
+    let bases = std::iter::successors(pg::types::row(column.column_type.pg_type.oid()), |row| pg::types::row(row.base));
+    if !bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(domain.id)) {
+        let message =
+            format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let mut expr = check::parsed(condition)
+        .ok_or_else(|| SqlError::unsupported("this condition for a domain that a column has"))?;
+    alter::rename_in(&mut expr, "value", &column.name);
+    let described = CheckDescriptor::unnamed(expr.to_string());
+    let check = check::Check::new(&catalog.saying(table, &described.expr), &described);
+    let reader = place.alone.reader(place.gateway, &[table], "ALTER DOMAIN").await?;
+    place.alone.guard.run(validate::check(&reader, table, &check)).await.map_err(|error| match error.sqlstate {
+        SqlState::CHECK_VIOLATION => {
+            SqlError::new(state, format!("column \"{}\" of table \"{}\" contains {found}", column.name, table.name))
+        }
+        _ => error,
+    })
+}
