@@ -7,7 +7,9 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 
 use crate::{
-    Facts, Names, fifteen,
+    Facts, Names,
+    extensions::base_type,
+    fifteen,
     here::Here,
     json_subscripts, lists,
     oids::VIEWS,
@@ -60,10 +62,13 @@ impl Statement {
         if has_rules(&names) {
             check_rules(node.to_mut(), &Here::naming(facts, &names))?;
         }
+        if base_type::has_text(names.catalog()) {
+            base_type::mark_casts(node.to_mut());
+        }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
             let analysed =
-                Self::analysed(parsed, &names, facts, |here| rupg_analyze::analyze(&node, here, &parameters));
+                Self::analysed(parsed, &names, facts, declared, |here| rupg_analyze::analyze(&node, here, &parameters));
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ => return analysed,
@@ -87,7 +92,7 @@ impl Statement {
         let products = rupg_analyze::query_rewrite(&node, &Here::naming(facts, &names)).map_err(fifteen::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
-            let analysed = Self::analysed(parsed, &names, facts, |here| {
+            let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
                 rupg_analyze::analyze_product(product, here, &parameters)
             })?;
             match &analysed.query.write {
@@ -104,10 +109,11 @@ impl Statement {
         parsed: &Parsed,
         names: &Arc<Names>,
         facts: &Facts,
+        declared: &[u32],
         analyse: impl FnOnce(&Here<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let here = Here::naming(facts, names);
-        let query = analyse(&here).map_err(fifteen::worded)?;
+        let mut query = analyse(&here).map_err(fifteen::worded)?;
         // Queries of system views are of that later version.
         let is_said = |oid: u32| {
             let name = rupg_pgcatalog::builtin::proc_by_oid(oid).map_or("", |row| row.name);
@@ -120,11 +126,13 @@ impl Statement {
             return Err(cast);
         }
         drop(here);
+        base_type::retype(&mut query, names.catalog(), Some(declared));
         Self::settled_on(query, names)
     }
 
     /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
     pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>) -> Result<Self> {
+        base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);

@@ -41,8 +41,8 @@ impl Functions for Users {
         arguments: &[Value],
     ) -> Result<Vec<Value>> {
         let call = rupg_func::Call { session: here, args: types, ret: gives, variadic: false, want: None };
-        if let Some(value) = extensions::call(function, &call, arguments) {
-            return value.map(|value| vec![value]);
+        if let Some(values) = extensions::call(function, &call, arguments) {
+            return values;
         }
         let calls = Calls::new(here)?;
         match calls.catalog().function(function).map(|known| known.lang) {
@@ -106,7 +106,9 @@ impl<'a, 'b> Calls<'a, 'b> {
             return Err(error);
         }
         let here = self.here.now();
-        let statement = Statement::settled_on(query.clone(), here.shared_names()?)?;
+        let mut query = query.clone();
+        extensions::base_type::retype(&mut query, &self.catalog(), None);
+        let statement = Statement::settled_on(query, here.shared_names()?)?;
         if statement.write().is_none() && statement.relations().is_empty() {
             let rows = rupg_exec::prepare(statement.query, here)?.run(parameters, here)?;
             let count = rows.len() as u64;

@@ -1,10 +1,10 @@
 //! Statements that make objects, written from what the objects are and not from what was said: what `pg_get_viewdef` and its kin show, and
 //! what is kept of an object when a table or another object that it is made of gets other names.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use rupg_analyze::view_query;
-use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TYPE, RelKind};
+use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TS_DICT, PG_TYPE, RelKind};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
@@ -16,6 +16,7 @@ use rupg_types::Value;
 
 use crate::{
     Facts, Names, Object, ObjectKind,
+    extensions::base_type,
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
     parsed::{parse, qualified, quoted},
@@ -162,6 +163,7 @@ impl Names {
         if found(&names).is_none() {
             names.make(statement)?;
         }
+        let names = names.retyped()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let shown = |number: i32| {
@@ -187,11 +189,24 @@ impl Names {
         })
     }
 
+    /// The same names with the stored expressions as PostgreSQL types them. A dump must not turn `citext` into `text`.
+    fn retyped(&self) -> Result<Cow<'_, Names>> {
+        if !base_type::has_text(self.catalog()) {
+            return Ok(Cow::Borrowed(self));
+        }
+        types::use_names(self);
+        let mut names = self.clone();
+        names.catalog_mut().change_stored_exprs(&mut |stored, _| Ok(base_type::retype_stored(stored).ok()))?;
+        Ok(Cow::Owned(names))
+    }
+
     /// `stored`: the expression as the crates behind the door keep it.
     fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let here = Here::naming(&facts, self);
+        let retyped = base_type::has_text(self.catalog()).then(|| base_type::retype_stored(stored)).transpose()?;
+        let stored = retyped.as_deref().unwrap_or(stored);
         let kernel = rupg_func::kernel(PG_GET_EXPR).ok_or_else(|| Error::internal("expressions are not shown"))?;
         let (args, ret) = (&[crate::oid::PG_NODE_TREE, crate::oid::OID, crate::oid::BOOL], crate::oid::TEXT);
         let call = Call { session: &here, args, ret, variadic: false, want: None };
@@ -311,7 +326,10 @@ impl Names {
         let operators = catalog.operators().filter(|row| row.code != 0).map(|row| (rupg_catalog::PG_OPERATOR, row.oid));
         let classes = catalog.opclasses().map(|row| (PG_OPCLASS, row.oid));
         let families = catalog.opfamilies().map(|row| (PG_OPFAMILY, row.oid));
-        functions.chain(operators).chain(classes).chain(families).filter(|(_, oid)| room.contains(oid)).collect()
+        let types = catalog.types().filter(|row| row.element == 0).map(|row| (PG_TYPE, row.oid));
+        let dictionaries = catalog.ts_dictionaries().map(|row| (PG_TS_DICT, row.oid));
+        let all = functions.chain(operators).chain(classes).chain(families).chain(types).chain(dictionaries);
+        all.filter(|(_, oid)| room.contains(oid)).collect()
     }
 
     /// All rules that change statements.
@@ -359,14 +377,15 @@ impl Names {
     }
 
     fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
-        if what == Shown::View && !pretty {
+        if what == Shown::View && (!pretty || self.is_retyped(oid, facts)?) {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
-        let here = Here::naming(facts, self);
+        let names = self.retyped()?;
+        let here = Here::naming(facts, &names);
         if what == Shown::Function {
             types::use_types(session_types::of(self.catalog(), true));
         }
@@ -392,12 +411,24 @@ impl Names {
         Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
     }
 
+    /// True for a view whose query the `rupg` crates would show with wrong types.
+    fn is_retyped(&self, view: u32, facts: &Facts) -> Result<bool> {
+        if !base_type::has_text(self.catalog()) {
+            return Ok(false);
+        }
+        let Some(query) = view_query(&Here::naming(facts, self), view)? else { return Ok(false) };
+        let mut retyped = query.clone();
+        base_type::retype(&mut retyped, self.catalog(), None);
+        Ok(retyped != query)
+    }
+
     /// The query of a view, with the names of `now`.
     fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
         let Some(mut query) = view_query(&Here::naming(facts, self), oid)? else { return Ok(None) };
+        base_type::retype(&mut query, self.catalog(), None);
         // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());

@@ -43,6 +43,9 @@ pub fn later_function(oid: u32) -> bool {
 
 /// An error as PostgreSQL 15 words it. Later versions say in a detail what 15 says in a hint.
 pub(crate) fn worded(error: Error) -> Error {
+    if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
+        return refusal;
+    }
     if error.message() == "null value not allowed for object key" {
         return Error::new(SqlState::INVALID_PARAMETER_VALUE, error.message()).with_position(error.position());
     }

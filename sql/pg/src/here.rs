@@ -344,7 +344,7 @@ impl rupg_analyze::Env for Here<'_> {
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         fifteen::check_input(oid, text)?;
-        rupg_func::input(oid, text, type_mod, self)
+        crate::extensions::base_type::forms::input(oid, text, type_mod, self)
     }
     fn catalog(&self) -> Option<&Catalog> {
         self.names().map(|names| &**names.catalog())

@@ -7,7 +7,9 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
 
 use crate::{
-    Facts, Names, calls, fifteen,
+    Facts, Names, calls,
+    extensions::base_type::{catalog, forms},
+    fifteen,
     here::Here,
     types::{self, below_domains, use_learned},
 };
@@ -20,13 +22,15 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
 /// The type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
 pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
     let names = types::names(facts.database_id).unwrap_or_else(|| Arc::new(Names::new()));
-    rupg_analyze::parse_type(text, &Here::naming(facts, &names)).and_then(|named| named)
+    let (oid, type_mod) = rupg_analyze::parse_type(text, &Here::naming(facts, &names))??;
+    catalog::check_modifier(oid, type_mod)?;
+    Ok((oid, type_mod))
 }
 
 /// The input function. 22P02 and the like.
 pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value> {
     fifteen::check_input(oid, text)?;
-    rupg_func::input(oid, text, type_mod, &calls::about(facts, oid))
+    forms::input(oid, text, type_mod, &calls::about(facts, oid))
 }
 
 /// The output function; `None` for NULL.
@@ -46,6 +50,9 @@ const EMPTY_QUERY: &[u8] = &[0; 4];
 pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
     use_learned();
     let (oid, type_mod) = below_domains(oid, type_mod);
+    if let Some(value) = forms::receive(oid, type_mod, bytes) {
+        return value;
+    }
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
@@ -109,7 +116,7 @@ fn receive_row(bytes: &mut Recv<'_>, facts: &Facts) -> Result<Value> {
 pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
     use_learned();
     let mut out = Vec::new();
-    rupg_func::send(oid, value, &mut out)?;
+    rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
     Ok(out)
 }
 

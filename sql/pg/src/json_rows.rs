@@ -251,7 +251,7 @@ impl Filling<'_> {
             JsonItem::String(text) if !matches!(of, oid::JSON | oid::JSONB) => text,
             _ => self.tree.text(at),
         };
-        rupg_func::input(of, text, type_mod, self.session)
+        crate::extensions::base_type::forms::input(of, text, type_mod, self.session)
     }
 
     fn array(&self, at: usize, (key, oid, type_mod): (&str, u32, i32)) -> Result<Value> {

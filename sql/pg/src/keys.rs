@@ -1,14 +1,20 @@
 //! Bytes that compare as PostgreSQL compares the values of a type: equal values have equal bytes (1.0 and 1.00, `1 month` and `30 days`).
 //! PURE.
 
+use rupg_common::Result;
 use rupg_pgcatalog::builtin;
-use rupg_types::{Numeric, NumericSign, Value, oid};
+use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
+
+use crate::{Facts, extensions::base_type, io, types::use_learned};
 
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
 
 /// The type has such bytes.
 pub fn has(oid: u32) -> bool {
+    if base_type::below(oid).is_some() {
+        return true;
+    }
     let oid = rupg_func::base_type(oid);
     matches!(oid, oid::NUMERIC | oid::INTERVAL | oid::TIME | oid::TIMETZ | oid::BPCHAR)
         || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'e')
@@ -16,11 +22,16 @@ pub fn has(oid: u32) -> bool {
 
 /// Values of the type are equal when their binary forms are.
 pub fn is_bytewise(oid: u32) -> bool {
+    use_learned();
+    if base_type::below(oid).is_some() {
+        return false;
+    }
     let oid = rupg_func::base_type(oid);
     let subtype = builtin::range_subtype(oid);
     match builtin::type_by_oid(oid) {
         Some(row) if row.kind == b'e' => true,
         Some(row) if row.category == b'A' => is_bytewise(row.elem),
+        _ if RegKind::from_oid(oid).is_some() => true,
         _ if subtype.is_some() => subtype.is_some_and(is_bytewise),
         _ => matches!(
             oid,
@@ -51,16 +62,94 @@ pub fn is_bytewise(oid: u32) -> bool {
     }
 }
 
+/// True when the type has a btree operator class, so that its values can be keys.
+pub fn is_ordered(oid: u32) -> bool {
+    use_learned();
+    rupg_analyze::sort_operators(oid).0 != 0
+}
+
+/// The binary form of the one value that stands for all values equal to this one. 22P03 for bytes that are no value of the type.
+pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
+    let mut value = io::receive(oid, -1, binary, &Facts::default())?;
+    make_canonical(oid, &mut value)?;
+    io::send(oid, &value)
+}
+
+fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
+    let base = rupg_func::base_type(of);
+    let bounds = |range: &mut Range| {
+        let subtype = builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).unwrap_or_default();
+        [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
+    };
+    match value {
+        // Adding zero makes 0 of -0.
+        Value::Float4(number) => *number = if number.is_nan() { f32::NAN } else { *number + 0.0 },
+        Value::Float8(number) => *number = if number.is_nan() { f64::NAN } else { *number + 0.0 },
+        Value::Numeric(number) => {
+            let mut digits = Vec::new();
+            rupg_types::numeric_out(number, &mut digits);
+            *number = rupg_types::numeric_in(&without_zeros(&String::from_utf8_lossy(&digits)), -1)?;
+        }
+        Value::Interval(interval) => *interval = in_days(span(interval)),
+        Value::Text(text) if base == oid::BPCHAR => text.truncate(text.trim_end_matches(' ').len()),
+        Value::Text(text) if base == oid::JSONB => *text = without_zeros(text),
+        Value::Text(text) => {
+            if let Some((_, base)) = base_type::below(of) {
+                *text = (base.canonical)(text)?;
+            }
+        }
+        Value::Array(array) => {
+            let element = rupg_analyze::types::element(base);
+            array.values.iter_mut().flatten().try_for_each(|value| make_canonical(element, value))?;
+        }
+        Value::Record(row) => {
+            row.types.iter().zip(&mut row.values).try_for_each(|(of, value)| make_canonical(*of, value))?;
+        }
+        Value::Range(range) => bounds(range)?,
+        Value::Multirange(ranges) => ranges.iter_mut().try_for_each(bounds)?,
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The output of a numeric or of `jsonb` without zeros at the end of fractions.
+fn without_zeros(text: &str) -> String {
+    let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
+    while let Some(letter) = rest.next() {
+        out.push(letter);
+        match letter {
+            '"' => in_string = !in_string,
+            '\\' => out.extend(rest.next()),
+            '.' if !in_string => {
+                out.extend(std::iter::from_fn(|| rest.next_if(char::is_ascii_digit)));
+                out.truncate(out.trim_end_matches('0').trim_end_matches('.').len());
+            }
+            _ => {}
+        }
+    }
+    out
+}
+
+/// Microseconds of an interval, as PostgreSQL compares it: a month has 30 days, a day 24 hours.
+fn span(value: &Interval) -> i128 {
+    i128::from(value.time) + (i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day)) * DAY_US
+}
+
+/// The interval of this span with as many days as fit.
+fn in_days(mut span: i128) -> Interval {
+    let [day, month] = [DAY_US, DAYS_OF_A_MONTH * DAY_US].map(|unit| {
+        let count = (span / unit).clamp(i32::MIN.into(), i32::MAX.into());
+        span -= count * unit;
+        count as i32
+    });
+    Interval { time: span as i64, day, month }
+}
+
 /// Appends the bytes of a value that is not NULL, of a type that [`has`] them.
-pub fn write(value: &Value, out: &mut Vec<u8>) {
+pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
     match value {
         Value::Numeric(value) => numeric(value, out),
-        // As `interval_cmp_value`: a month has 30 days, a day 24 hours.
-        Value::Interval(value) => {
-            let days = i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day);
-            let span = i128::from(value.time) + days * DAY_US;
-            out.extend_from_slice(&(span ^ i128::MIN).to_be_bytes());
-        }
+        Value::Interval(value) => out.extend_from_slice(&(span(value) ^ i128::MIN).to_be_bytes()),
         Value::Time(value) => out.extend_from_slice(&value.to_be_bytes()),
         // The same moment first, then the zone.
         Value::TimeTz(value, zone) => {
@@ -68,13 +157,17 @@ pub fn write(value: &Value, out: &mut Vec<u8>) {
             out.extend_from_slice(&(moment ^ i64::MIN).to_be_bytes());
             out.extend_from_slice(&(zone ^ i32::MIN).to_be_bytes());
         }
-        Value::Text(value) => out.extend_from_slice(value.trim_end_matches(' ').as_bytes()),
+        Value::Text(value) => match base_type::below(oid) {
+            Some((_, base)) => out.extend_from_slice((base.sort_key)(value)?.as_bytes()),
+            None => out.extend_from_slice(value.trim_end_matches(' ').as_bytes()),
+        },
         Value::Oid(label) => {
             let place = builtin::enum_label_place(*label).unwrap_or_default() as u32;
             out.extend_from_slice(&place.to_be_bytes());
         }
         _ => {}
     }
+    Ok(())
 }
 
 /// A class, the weight, the digits from 1 and an end; below zero all of it but the class is flipped.
@@ -103,14 +196,13 @@ mod tests {
     use std::cmp::Ordering;
 
     use super::*;
-    use crate::{Facts, io};
 
     fn compared(oid: u32, texts: &[&str]) {
         let facts = Facts::default();
         let value = |text: &&str| io::input(oid, -1, text, &facts).unwrap();
         let key = |value: &Value| {
             let mut out = Vec::new();
-            write(value, &mut out);
+            write(oid, value, &mut out).unwrap();
             out
         };
         for a in texts {

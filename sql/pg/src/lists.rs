@@ -130,6 +130,12 @@ pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
                 each(&mut window.orderClause, out);
             }
         }
+        Node::GroupingSet(set) => each(&mut set.content, out),
+        Node::GroupingFunc(call) => each(&mut call.args, out),
+        Node::WindowDef(window) => {
+            each(&mut window.partitionClause, out);
+            each(&mut window.orderClause, out);
+        }
         Node::SortBy(item) => out.extend(&mut item.node),
         Node::ResTarget(target) => out.extend(&mut target.val),
         Node::MultiAssignRef(assigned) => out.extend(&mut assigned.source),

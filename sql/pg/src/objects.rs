@@ -368,6 +368,7 @@ impl Names {
         drop(here);
         defined.result.map_err(fifteen::worded)?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
+        extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
         Ok(defined

@@ -11,7 +11,13 @@ use rupg_analyze::{BoolOp, Expr, ExprKind, FromItem, FuncForm, JoinKind, Query, 
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use crate::{oids::is_system, statement::Statement, system, walk::clauses};
+use crate::{
+    extensions::base_type::{self, keyed},
+    oids::is_system,
+    statement::Statement,
+    system,
+    walk::clauses,
+};
 
 /// One place where a statement reads a table.
 #[derive(Clone, Debug, PartialEq)]
@@ -131,8 +137,9 @@ impl Walk {
             }
             ExprKind::ScalarArrayOp { func, any: true, args } if is_equality_function(*func) => {
                 if let [left, list] = &args[..]
+                    && let (left, list, is_keyed) = without_keys(left, list)
                     && let Some((scan, column)) = self.own_column(left, counts)
-                    && let Some(source) = elements(plain(list), left.ty)
+                    && let Some(source) = elements(plain(list), |element| is_keyed || alike(plain(left).ty, element))
                 {
                     self.scans[scan].equal.push((column, source));
                 }
@@ -142,10 +149,11 @@ impl Walk {
     }
 
     fn equal(&mut self, column: &Expr, other: &Expr, counts: &dyn Fn(usize) -> bool) {
+        let (column, other, is_keyed) = without_keys(column, other);
         let Some((scan, at)) = self.own_column(column, counts) else { return };
         let (column, other) = (plain(column), plain(other));
         let is_system = is_system(self.scans[scan].table);
-        if !(alike(column.ty, other.ty) || is_system && alike_in_memory(column.ty, other.ty)) {
+        if !(is_keyed || alike(column.ty, other.ty) || is_system && alike_in_memory(column.ty, other.ty)) {
             return;
         }
         let source = match &other.kind {
@@ -185,6 +193,14 @@ fn relations(item: &FromItem, found: &mut Vec<usize>) {
     }
 }
 
+/// The values behind the sort keys of an extension's type, and whether the two sides are such keys.
+fn without_keys<'a>(column: &'a Expr, other: &'a Expr) -> (&'a Expr, &'a Expr, bool) {
+    match keyed(column).zip(keyed(other)) {
+        Some((column, other)) if base_type::below(plain(column).ty).is_some() => (column, other, true),
+        _ => (column, other, false),
+    }
+}
+
 /// Without casts that change no value.
 fn plain(expr: &Expr) -> &Expr {
     match &expr.kind {
@@ -216,12 +232,15 @@ fn alike_in_memory(left: u32, right: u32) -> bool {
     (text(left) && text(right)) || (reference(left) && reference(right)) || (left == right && left == oid::CHAR)
 }
 
-/// The elements of an array as values for a column of type `column`.
-fn elements(list: &Expr, column: u32) -> Option<Source> {
-    let element = builtin::type_by_oid(list.ty).map(|row| row.elem).filter(|element| alike(column, *element))?;
+/// The elements of an array as values for a column, where their type `fits`.
+fn elements(list: &Expr, fits: impl Fn(u32) -> bool) -> Option<Source> {
+    let element = builtin::type_by_oid(list.ty).map(|row| row.elem).filter(|element| fits(*element))?;
     match &list.kind {
         ExprKind::Const(Value::Array(array)) => {
             Some(Source::Values(element, array.values.iter().flatten().cloned().collect()))
+        }
+        ExprKind::Array { elements, multidims: false, .. } if base_type::below(element).is_some() => {
+            Some(Source::Values(element, elements.iter().map(|one| one.as_const().cloned()).collect::<Option<_>>()?))
         }
         ExprKind::Param(number) => Some(Source::Parameter(number - 1)),
         _ => None,

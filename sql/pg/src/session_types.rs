@@ -3,7 +3,10 @@
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID, Function, Operator, RangePart, Type};
 use rupg_pgcatalog::builtin::{self, SessionType};
 
-use crate::oids::{C, SQL};
+use crate::{
+    extensions::base_type,
+    oids::{C, SQL},
+};
 
 /// The types, functions and operators of a catalog as the crates behind the door look them up: to be run, or to be shown as they are.
 pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
@@ -71,6 +74,7 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
             initval: row.initval.clone(),
         })
     }));
+    base_type::catalog::complete(&mut all, catalog);
     all
 }
 

@@ -6,6 +6,7 @@ use rupg_common::Result;
 
 use crate::{
     Facts, Names,
+    extensions::base_type,
     fifteen::{later_function, later_type},
     here::Here,
     parsed::parse,
@@ -22,9 +23,9 @@ pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)]) -> Result<Op
         Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };
-    let columns: Vec<String> = columns.iter().map(column).collect();
+    let list: Vec<String> = columns.iter().map(column).collect();
     let own = if known.column("oid").is_some() { "oid" } else { "0" };
-    let text = format!("SELECT {}, {own} FROM pg_catalog.{table}", columns.join(", "));
+    let text = format!("SELECT {}, {own} FROM pg_catalog.{table}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
     let facts = Facts::default();
     let here = Here::naming(&facts, names);
@@ -34,7 +35,14 @@ pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)]) -> Result<Op
         let oid = row.pop().and_then(|oid| oid.as_oid()).unwrap_or(0);
         match table {
             "pg_proc" => !later_function(oid),
-            "pg_type" => !later_type(oid),
+            "pg_type" => {
+                for ((name, _), value) in columns.iter().zip(row) {
+                    if let Some(shown) = base_type::catalog::shown(oid, name, names.catalog()) {
+                        *value = shown;
+                    }
+                }
+                !later_type(oid)
+            }
             // Such as casts from one, or by one.
             "pg_cast" => {
                 !row.iter().any(|value| value.as_oid().is_some_and(|oid| later_type(oid) || later_function(oid)))

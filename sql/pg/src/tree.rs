@@ -103,6 +103,11 @@ pub(crate) fn put_parameters(query: &mut Query, parameters: &[Value]) {
 }
 
 impl Statement {
+    /// Makes the statement's functions known to [`function`] on this thread. Reading or writing a value makes the thread forget them.
+    pub fn recall_functions(&self) {
+        crate::types::use_names(&self.names);
+    }
+
     /// The clauses of a write read no table but the one that is written.
     pub fn settles_alone(&self) -> bool {
         let link = |expr: &Expr| expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(()));

@@ -107,8 +107,11 @@ pub fn fire(
     };
     let columns: Vec<_> =
         relation.columns.iter().map(|column| (column.name.clone(), column.ty, column.typmod)).collect();
-    let whens =
+    let mut whens =
         triggers.iter().map(|trigger| rupg_analyze::trigger_when(&here, trigger.oid)).collect::<Result<Vec<_>>>()?;
+    for (_, condition) in whens.iter_mut().flatten() {
+        crate::extensions::base_type::prepare(condition, names.catalog())?;
+    }
     let blank = || vec![Value::Null; columns.len()];
     let mut results = Vec::with_capacity(rows.len());
     for (old, mut new) in rows {

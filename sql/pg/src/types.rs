@@ -17,7 +17,9 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 use rupg_types::Value;
 
 use crate::{
-    Facts, Names, fifteen,
+    Facts, Names,
+    extensions::base_type,
+    fifteen,
     oids::{self, object_of},
 };
 
@@ -141,10 +143,18 @@ pub fn row(oid: u32) -> Option<&'static TypeRow> {
 pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
     use_learned();
     let mut below = (oid, type_mod);
-    while let Some(domain) = builtin::type_by_oid(below.0).filter(|row| row.kind == b'd') {
+    while let Some(domain) =
+        builtin::type_by_oid(below.0).filter(|row| row.kind == b'd' && base_type::exactly(row.oid).is_none())
+    {
         below = (domain.base, domain.typmod);
     }
     below
+}
+
+/// True for a base type of an extension, and for a domain over such a type.
+pub fn is_of_extension(oid: u32) -> bool {
+    use_learned();
+    base_type::below(oid).is_some()
 }
 
 /// An array type, of a table's rows too.
@@ -163,7 +173,7 @@ pub fn is_multirange(oid: u32) -> bool {
 /// The name that messages show: `character varying`, `integer[]`.
 pub fn shown(oid: u32) -> String {
     use_learned();
-    rupg_types::format_type(oid).into_owned()
+    rupg_analyze::types::name(oid)
 }
 
 /// `pg_proc.oid` of `format_type`.

@@ -19,10 +19,16 @@ pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query))
     for cte in &mut query.ctes {
         each_query(&mut cte.query, change);
     }
-    let Some(write) = &mut query.write else { return };
-    let update = write.on_conflict.as_mut().and_then(|conflict| conflict.update.as_mut());
-    let clauses = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut clause.query);
-    write.returning.iter_mut().chain(update).chain(clauses).for_each(|part| each_query(part, change));
+    clauses_mut(query).for_each(|part| each_query(part, change));
+}
+
+/// The same as [`clauses`], to change them.
+pub(crate) fn clauses_mut(query: &mut Query) -> impl Iterator<Item = &mut Query> {
+    query.write.iter_mut().flat_map(|write| {
+        let update = write.on_conflict.as_mut().and_then(|conflict| conflict.update.as_mut());
+        let clauses = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut clause.query);
+        write.returning.iter_mut().chain(update).chain(clauses).map(|part| &mut **part)
+    })
 }
 
 /// The queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE. Their own relations are rows that are handed in.

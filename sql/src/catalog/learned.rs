@@ -55,22 +55,13 @@ pub fn learn<'a>(database: u32, objects: impl Iterator<Item = &'a Object> + Clon
                 oid: found.oid,
                 array_oid: found.array,
                 name: found.name,
-                sql_name: shown(found).leak(),
+                sql_name: pg::types::shown(found.oid).leak(),
                 len: found.len,
                 category: char::from(found.category),
             };
             learned.rows.insert(found.oid, Box::leak(Box::new(row)));
         }
         learned.versions.insert(id, types[&id].version);
-    }
-}
-
-/// The name that messages show. Of a type in a schema of its own the engine behind the door does not know it.
-fn shown(row: &pg::types::TypeRow) -> String {
-    match pg::types::shown(row.oid) {
-        unknown if unknown != "???" => unknown,
-        _ if row.category == b'A' => format!("{}[]", row.name.trim_start_matches('_')),
-        _ => row.name.to_owned(),
     }
 }
 

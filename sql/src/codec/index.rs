@@ -57,7 +57,7 @@ pub struct KeyForm {
 impl KeyForm {
     /// The primary key's, or the row id's.
     pub fn primary(table: &TableDescriptor) -> Self {
-        let column = |at: &usize| (*at, KeyColumn::primary(table.columns[*at].column_type.pg_type));
+        let column = |at: &usize| (*at, KeyColumn::primary(table.columns[*at].column_type.key_type()));
         KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns: table.key.iter().map(column).collect() }
     }
 
@@ -65,7 +65,7 @@ impl KeyForm {
     pub fn secondary(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let column = |column: &IndexColumn| {
             let IndexColumn { at, descending, nulls_first } = *column;
-            let pg_type = table.columns[at].column_type.pg_type;
+            let pg_type = table.columns[at].column_type.key_type();
             // A column's NOT NULL may change, and its keys must not.
             (at, KeyColumn { pg_type, nullable: true, descending, nulls_first })
         };
@@ -169,7 +169,7 @@ impl IndexCodec {
             labels: index.keys.iter().map(|key| label(&key.expr)).collect(),
         };
         let column = |(at, key): (usize, &SpecialKey)| {
-            let pg_type = key.column_type.pg_type;
+            let pg_type = key.column_type.key_type();
             (at, KeyColumn { pg_type, nullable: true, descending: false, nulls_first: false })
         };
         let columns = index.keys.iter().enumerate().map(column).collect();

@@ -7,6 +7,7 @@
 //!   uuid, oid                as they are, big endian
 //!   text, bytea              bytes with 00 → 00 FF, then 00 01                       ("a" < "a\0" < "ab")
 //!   numeric                  02 for 0; 03 ‖ exponent i16+8000h ‖ digit pairs 1…100 ‖ 00; negative: 01 ‖ all flipped
+//!   opaque types             as bytea: the binary form of the canonical value (1 for 1.00, citext in lower case)
 //!   nullable column          one byte before it: 01 value, 02 NULL (NULLS LAST); NULLS FIRST: 00 NULL
 //!   DESC                     all bytes of the value flipped
 //! ```
@@ -17,7 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, Decimal, PgType, Text},
+    types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
 };
 
 /// Longest encoded key, in bytes: keys are held in locks, region borders and routing tables.
@@ -72,10 +73,23 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
         out.put_u8(if datum.is_null() { null } else { NOT_NULL });
     }
     let start = out.len();
-    encode_value(datum, out);
+    match column.pg_type.is_known() || datum.is_null() {
+        true => encode_value(datum, out),
+        false => encode_opaque(datum, column.pg_type, out),
+    }
     if column.descending {
         out[start..].iter_mut().for_each(|byte| *byte = !*byte);
     }
+}
+
+/// Equal values get equal bytes. The order of the bytes is not the order of the values.
+fn encode_opaque(datum: &Datum, pg_type: PgType, out: &mut BytesMut) {
+    let mut bytes = BytesMut::new();
+    binary::send(datum, pg_type.plain(), &FormatSettings::default(), &mut bytes);
+    let oid = pg_type.oid();
+    // Bytes that are no value of the type equal only themselves.
+    let canonical = (!pg::keys::is_bytewise(oid)).then(|| pg::keys::canonical(oid, &bytes).ok()).flatten();
+    encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
 }
 
 fn encode_value(datum: &Datum, out: &mut BytesMut) {

@@ -41,17 +41,19 @@ impl TableCodec {
     pub fn new(table: &TableDescriptor) -> Self {
         let column = |(at, column): (usize, &crate::catalog::ColumnDescriptor)| {
             let pg_type = column.column_type.pg_type;
-            // −0 and 0 share a key, so the key does not give floats back exactly.
-            let exact = !matches!(pg_type, PgType::Float4 | PgType::Float8);
+            // −0 and 0 share a key, so the key does not give floats back exactly. The same holds for canonical values.
+            let in_key = !matches!(pg_type, PgType::Float4 | PgType::Float8)
+                && table.key.contains(&at)
+                && (!column.column_type.is_opaque() || pg::keys::is_bytewise(pg_type.oid()));
             let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
             let (column_type, opaque) = (column.column_type, column.column_type.is_opaque());
             let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
             debug_assert!(missing.is_ok(), "it was written by the same codec");
             let missing = missing.unwrap_or_default();
-            Column { id: column.id, column_type, scale, opaque, in_key: exact && table.key.contains(&at), missing }
+            Column { id: column.id, column_type, scale, opaque, in_key, missing }
         };
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
-        let key = table.key.iter().map(|at| (*at, KeyColumn::primary(columns[*at].column_type.pg_type))).collect();
+        let key = table.key.iter().map(|at| (*at, KeyColumn::primary(columns[*at].column_type.key_type()))).collect();
         let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
         by_id.sort_by_key(|at| columns[*at].id);
         let grown = columns.iter().any(|column| !column.missing.is_null());

@@ -241,13 +241,16 @@ pub fn storable(column_type: ColumnType) -> SqlResult<()> {
     }
 }
 
-/// 0A000 for a column that keys can't hold.
+/// 42704 for a column whose type has no order.
 pub fn indexable(column: &ColumnDescriptor) -> SqlResult<()> {
     let column_type = column.column_type;
-    if !column_type.is_opaque() || pg::keys::is_bytewise(column_type.pg_type.oid()) {
+    if !column_type.is_opaque() || pg::keys::is_ordered(column_type.pg_type.oid()) {
         return Ok(());
     }
-    Err(SqlError::unsupported(format!("an index on a column of type {}", column.column_type.sql_name())))
+    let name = column_type.pg_type.sql_name();
+    let message = format!("data type {name} has no default operator class for access method \"btree\"");
+    let hint = "You must specify an operator class for the index or define a default operator class for the data type.";
+    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(hint))
 }
 
 fn is_bytewise(collation: &ast::ObjectName) -> bool {

@@ -178,7 +178,9 @@ async fn drop(
         for member in members.iter().rev() {
             notices.extend(drop_indexes(pending, member, (name, cascade))?);
             let statement = format!("{}{}", dropping(member, pending)?, if cascade { " CASCADE" } else { "" });
-            let gone = Box::pin(object::define(gateway, pending, &statement, facts)).await;
+            // The statement names the extension's types without their schema.
+            let facts = pg::Facts { schemas: member.path.clone(), ..facts.clone() };
+            let gone = Box::pin(object::define(gateway, pending, &statement, &facts)).await;
             notices.extend(gone.map_err(|error| match error.sqlstate {
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
                     error.with_message(format!("cannot drop extension {name} because other objects depend on it"))
@@ -219,7 +221,7 @@ fn drop_indexes(
 }
 
 /// The access method of an operator class.
-fn method_of(class: &ObjectDescriptor) -> &str {
+pub(super) fn method_of(class: &ObjectDescriptor) -> &str {
     let text = class.statements.first().map_or("", String::as_str);
     text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
 }
@@ -230,7 +232,10 @@ fn dropping(object: &ObjectDescriptor, pending: &Pending) -> SqlResult<String> {
     if object.kind == ObjectKind::OperatorClass {
         return Ok(format!("DROP OPERATOR FAMILY {schema}.{} USING {}", object.name, method_of(object)));
     }
+    if object.kind == ObjectKind::Type {
+        return Ok(format!("DROP TYPE {schema}.{}", object.name));
+    }
     let signature = names::about(object.id, &pending.catalog)?.signature(object.id).unwrap_or_default();
-    let kind = if object.kind == ObjectKind::Operator { "OPERATOR" } else { "FUNCTION" };
+    let kind = if object.kind == ObjectKind::Operator { "OPERATOR" } else { "ROUTINE" };
     Ok(format!("DROP {kind} {schema}.{signature}"))
 }

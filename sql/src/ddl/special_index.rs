@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{CreateIndex, Expr, IndexType, ObjectName, OrderBySort};
-use pg::ObjectKind;
+use pg::{ObjectKind, extensions::IndexMethod};
 
-use super::{Pending, constraint::Alone, index};
+use super::{Pending, constraint::Alone, extension, index};
 use crate::{
     catalog::{
         CatalogSnapshot, Object, Table, TableDescriptor,
@@ -21,15 +21,12 @@ use crate::{
     row_engine::Expression,
 };
 
-/// Oid of interval: values of it that are equal may be written differently.
-const INTERVAL: u32 = 1186;
-
 /// The statement makes such an index.
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let plain = |expr: &Expr| match expr {
         Expr::Identifier(name) => {
-            let at = table.position(&folded(name));
-            at.is_none_or(|at| !table.columns[at].column_type.is_opaque())
+            let of = table.position(&folded(name)).map(|at| table.columns[at].column_type);
+            of.is_none_or(|of| !of.is_opaque() || create.unique || pg::types::is_of_extension(of.pg_type.oid()))
         }
         _ => false,
     };
@@ -38,10 +35,13 @@ pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
         || !create.columns.iter().all(|column| plain(&column.column.expr))
 }
 
-/// 42704 for one that PostgreSQL does not have.
-fn access_method(create: &CreateIndex) -> SqlResult<String> {
+/// 42704 for one that neither PostgreSQL nor an installed extension has.
+fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
-    if !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
+    let installed = extension::installed(catalog).filter_map(|known| pg::extensions::named(&known.name));
+    if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
+        check_classes(added, create)?;
+    } else if !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
         let message = format!("access method \"{method}\" does not exist");
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     }
@@ -52,9 +52,35 @@ fn access_method(create: &CreateIndex) -> SqlResult<String> {
     Ok(method)
 }
 
+/// 42704 for an operator class that an extension's access method does not have.
+fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
+    for column in &create.columns {
+        let problem = match column.operator_class.as_ref().map(RelationName::new).transpose()? {
+            Some(class) if !method.classes.contains(&class.name.as_str()) => {
+                format!("operator class \"{}\" does not exist", class.name)
+            }
+            None if !method.has_default => "the data type has no default operator class".to_owned(),
+            _ => continue,
+        };
+        let message = format!("{problem} for access method \"{}\"", method.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    }
+    Ok(())
+}
+
+/// The clause WITH of an index behind a space, as PostgreSQL shows it.
+fn options(create: &CreateIndex) -> String {
+    let option = |option: &Expr| match option {
+        Expr::BinaryOp { left, right, .. } if right.to_string().parse::<f64>().is_ok() => format!("{left}='{right}'"),
+        other => other.to_string().replace(" = ", "="),
+    };
+    let all: Vec<String> = create.with.iter().map(option).collect();
+    if all.is_empty() { String::new() } else { format!(" WITH ({})", all.join(", ")) }
+}
+
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
     let table = &catalog.saying(table, &create.to_string());
-    let method = access_method(create)?;
+    let method = access_method(catalog, create)?;
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for column in &create.columns {
         let expr = match &column.column.expr {
@@ -88,11 +114,9 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             let message = "functions in index expression must be marked IMMUTABLE";
             return Err(SqlError::new(SqlState("42P17"), message));
         }
-        if create.unique && column_type.pg_type.oid() == INTERVAL {
-            return Err(SqlError::unsupported("a unique index over intervals"));
-        }
         let descending = if column.column.options.sort == Some(OrderBySort::Desc) { " DESC" } else { "" };
-        let class = column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class));
+        let class =
+            column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class, &method));
         shown.push(format!("{label}{class}{descending}"));
         keys.push(SpecialKey { expr: text, column_type });
     }
@@ -111,18 +135,21 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     let condition = predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
     let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
     let definition = format!(
-        "CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({}){condition}",
+        "CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({}){}{condition}",
         quoted(&name),
-        shown.join(", ")
+        shown.join(", "),
+        if method == "btree" { String::new() } else { options(create) }
     );
     let nulls_distinct = create.nulls_distinct.unwrap_or(true);
     Ok(SpecialIndex { id: 0, name, unique: create.unique, nulls_distinct, keys, predicate, definition })
 }
 
 /// The name of an operator class behind a space: one that an extension has made with its schema.
-fn operator_class(catalog: &CatalogSnapshot, name: &ObjectName) -> String {
+fn operator_class(catalog: &CatalogSnapshot, name: &ObjectName, method: &str) -> String {
     let known = RelationName::new(name).ok().and_then(|name| {
-        let is_it = |class: &&Object| class.kind == ObjectKind::OperatorClass && class.name == name.name;
+        let is_it = |class: &&Object| {
+            class.kind == ObjectKind::OperatorClass && class.name == name.name && extension::method_of(class) == method
+        };
         let is_here = |class: &&Object| match &name.schema {
             Some(schema) => *schema == class.schema,
             None => catalog.searched().schemas().any(|schema| schema == class.schema),

@@ -206,6 +206,10 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
 
 /// Which way a key's column is read so that it comes as wanted; `None` for neither.
 fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
+    // The keys of opaque values have another order than the values.
+    if table.columns[column.at].column_type.is_opaque() {
+        return None;
+    }
     let descending = match wanted.sort {
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,

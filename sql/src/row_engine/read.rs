@@ -11,14 +11,17 @@ use std::{
 use bytes::Bytes;
 use kv::ScanOptions;
 use pg::{Scan, Source, Value};
+use proto::KeyRange;
 
 use super::{MAX_BYTES, plan::RowPlan};
 use crate::{
     catalog::{CatalogSnapshot, Table},
-    codec::TableCodec,
+    codec::{IndexCodec, KeyForm, TableCodec},
     error::{SqlError, SqlResult, SqlState},
+    eval::cast::cast,
     keyplan::{KeyPlan, compile, run as keyrun},
     name::quoted,
+    query::scan::{bounds::prefix_end, by_index::may_be_gone},
     statement::{Command, parse_one},
     types::{Datum, PgType, values},
     work::Work,
@@ -215,6 +218,17 @@ async fn narrow(
     catalog: &CatalogSnapshot,
     work: &Work<'_>,
 ) -> SqlResult<Option<Vec<Found>>> {
+    let is_opaque =
+        |(at, _): &Condition| table.visible().nth(*at).is_some_and(|(_, known)| known.column_type.is_opaque());
+    if conditions.iter().any(is_opaque)
+        && let Some(rows) = by_opaque_key(table, &conditions, work).await?
+    {
+        return Ok(Some(rows));
+    }
+    let conditions: Vec<Condition> = conditions.into_iter().filter(|condition| !is_opaque(condition)).collect();
+    if conditions.is_empty() {
+        return Ok(None);
+    }
     let (mut types, mut params, mut wheres) = (Vec::new(), Vec::new(), Vec::new());
     for (column, values) in conditions {
         let Some((_, column)) = table.visible().nth(column) else { return Ok(None) };
@@ -237,6 +251,56 @@ async fn narrow(
     let codec = TableCodec::new(table);
     let found = |row: &[Datum]| Ok(Found { key: codec.key(row)?, row: row.to_vec() });
     datums.chunks(table.columns.len()).map(found).collect::<SqlResult<_>>().map(Some)
+}
+
+/// The beginnings of the keys that rows with these values have; `None` unless the beginnings reach an opaque column.
+fn beginnings(table: &Table, form: &KeyForm, conditions: &[Condition], work: &Work<'_>) -> Option<Vec<Bytes>> {
+    let (mut all, mut has_opaque) = (vec![Vec::new()], false);
+    for (at, _) in form.columns() {
+        let (place, of) = (table.visible().position(|(known, _)| known == *at), table.columns[*at].column_type);
+        let fits = |(column, values): &&Condition| Some(*column) == place && values.len() * all.len() <= MAX_VALUES;
+        let Some((_, values)) = conditions.iter().find(fits) else { break };
+        let typed = values.iter().map(|(_, value)| cast(value.clone(), of.pg_type.plain(), true, work.settings).ok());
+        let values: Vec<Datum> = typed.collect::<Option<_>>()?;
+        let longer = |value: &Datum, begin: &Vec<Datum>| begin.iter().chain([value]).cloned().collect::<Vec<_>>();
+        all = all.iter().flat_map(|begin| values.iter().map(move |value| longer(value, begin))).collect();
+        has_opaque |= of.is_opaque();
+    }
+    has_opaque.then(|| all.iter().map(|values| form.key_of(values).ok()).collect()).flatten()
+}
+
+/// Reads by a key or index that has a column of an extension's type, which key plans do not compare.
+///
+/// `None` when there is no such key, or when the rows are many.
+async fn by_opaque_key(table: &Table, conditions: &[Condition], work: &Work<'_>) -> SqlResult<Option<Vec<Found>>> {
+    let indexes = table.indexes.iter().filter(|index| index.public).map(|index| Some(IndexCodec::new(table, index)));
+    let way = std::iter::once(None).chain(indexes).find_map(|index: Option<IndexCodec>| {
+        let form = index.as_ref().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
+        Some((index, beginnings(table, &form, conditions, work)?))
+    });
+    let Some((index, beginnings)) = way else { return Ok(None) };
+    let (txn, mut keys) = (work.reader.txn(table.storage_id), Vec::new());
+    for start in beginnings {
+        let range = KeyRange::new(start.clone(), prefix_end(&start));
+        let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                keys.push(index.as_ref().map_or_else(|| Ok(key.clone()), |index| index.row_key(&key, &value))?);
+            }
+            if keys.len() > MAX_VALUES {
+                return Ok(None);
+            }
+        }
+    }
+    let (codec, mut found) = (TableCodec::new(table), Vec::new());
+    let values = if keys.is_empty() { Vec::new() } else { txn.get_many(&keys).await? };
+    for (key, value) in keys.into_iter().zip(values) {
+        match value {
+            Some(value) => found.push(Found { row: codec.decode(&key, &value)?, key }),
+            None => may_be_gone(txn)?,
+        }
+    }
+    Ok(Some(found))
 }
 
 async fn read_by(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Vec<Datum>> {

@@ -425,6 +425,10 @@ impl ColumnType {
             other => other.is_array(),
         }
     }
+    /// The type by which keys encode values of this type. An opaque numeric has another encoding than a fixed one.
+    pub fn key_type(&self) -> PgType {
+        if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
+    }
     /// n of `varchar(n)` and `char(n)`.
     pub fn max_characters(&self) -> Option<u32> {
         (matches!(self.pg_type, PgType::Varchar | PgType::Bpchar) && self.type_mod >= TYPE_MOD_HEADER)

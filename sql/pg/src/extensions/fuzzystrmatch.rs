@@ -24,7 +24,7 @@ pub(super) const EXTENSION: Extension = Extension {
             Ok(Value::Int4(if one.is_empty() && other.is_empty() { CODE as i32 } else { alike as i32 }))
         }),
     ],
-    settings: &[],
+    ..Extension::EMPTY
 };
 
 /// Most characters of a word that is compared.

@@ -3,29 +3,52 @@
 //! ```text
 //!   NAME.sql   CREATE FUNCTION f(text) … LANGUAGE c AS '$libdir/NAME';      run as a user's statements are
 //!   NAME.rs    FUNCTIONS: ("f", f)                                          what `f` computes
+//!   NAME.sql   CREATE TYPE t;
+//!   NAME.rs    types: BaseType { name: "t", … }                             forms, order and casts of `t`
 //! ```
 //!
 //! A new extension is these two files and one line of [`ALL`]. A function that its script names and that has no body here answers 0A000.
 
+pub(crate) mod base_type;
+mod btree_gin;
+mod btree_gist;
+mod citext;
 mod fuzzystrmatch;
+mod hstore;
 mod pg_trgm;
 mod pgcrypto;
+mod unaccent;
 mod uuid_ossp;
+mod vector;
 
-use rupg_catalog::Catalog;
+use rupg_catalog::{Catalog, TsDictionary};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{AlterExtensionStmt, CommentStmt, DefElem, DropBehavior, Node, ObjectType};
-use rupg_types::{Record, Value, oid};
+use rupg_types::{Array, Record, Value, oid};
 
+use self::base_type::BaseType;
 use crate::{
     oids::{C, object_of},
     parsed::{Parsed, not_yet, parse},
 };
 
-/// Computes a function's value from arguments of which none is NULL, where it is STRICT.
+/// Computes a function's value from arguments of which none is NULL, where it is STRICT. A set is given as an array.
 type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
+
+/// Computes a number from the binary forms of two values. Plans over columns call it on the stored bytes.
+pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
+
+/// An access method whose indexes stand in the catalog only.
+pub struct IndexMethod {
+    /// The name behind USING.
+    pub name: &'static str,
+    /// Names of the method's operator classes.
+    pub classes: &'static [&'static str],
+    /// True when an index needs to name no class.
+    pub has_default: bool,
+}
 
 /// What can be installed.
 pub struct Extension {
@@ -37,13 +60,27 @@ pub struct Extension {
     pub comment: &'static str,
     script: &'static str,
     functions: &'static [(&'static str, Body)],
+    distances: &'static [(&'static str, Distance)],
+    types: &'static [BaseType],
+    /// The extension's access methods.
+    pub methods: &'static [IndexMethod],
     /// Settings that it reads, with their defaults: numbers from 0 to 1.
     settings: &'static [(&'static str, &'static str)],
 }
 
 /// All of them, by name.
-pub static ALL: [Extension; 4] =
-    [fuzzystrmatch::EXTENSION, pg_trgm::EXTENSION, pgcrypto::EXTENSION, uuid_ossp::EXTENSION];
+pub static ALL: [Extension; 10] = [
+    btree_gin::EXTENSION,
+    btree_gist::EXTENSION,
+    citext::EXTENSION,
+    fuzzystrmatch::EXTENSION,
+    hstore::EXTENSION,
+    pg_trgm::EXTENSION,
+    pgcrypto::EXTENSION,
+    unaccent::EXTENSION,
+    uuid_ossp::EXTENSION,
+    vector::EXTENSION,
+];
 
 /// The extension of that name.
 pub fn named(name: &str) -> Option<&'static Extension> {
@@ -51,6 +88,18 @@ pub fn named(name: &str) -> Option<&'static Extension> {
 }
 
 impl Extension {
+    const EMPTY: Extension = Extension {
+        name: "",
+        version: "",
+        comment: "",
+        script: "",
+        functions: &[],
+        distances: &[],
+        types: &[],
+        methods: &[],
+        settings: &[],
+    };
+
     /// The statements that make its objects.
     pub fn statements(&self) -> Result<Vec<Parsed>> {
         parse(self.script)
@@ -169,19 +218,26 @@ impl Statement {
     }
 }
 
-/// A function of an extension: the crates behind the door make one in PL/pgSQL, which then becomes what it is.
+/// A function or type of an extension. The `rupg` crates make an internal function or a domain, and [`Linked::mend`] corrects that.
 pub(crate) struct Linked {
     /// The statement without its library.
     pub node: Node,
-    library: String,
-    symbol: String,
+    member: Member,
 }
 
-/// The body of a function until [`Linked::mend`].
-const NOTHING: &str = "BEGIN END";
+enum Member {
+    Function { library: String, symbol: String },
+    Type(&'static BaseType),
+}
 
-/// CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' \[, 'function'\] of an extension that there is; `None` for any other statement.
+/// The body of a function until [`Linked::mend`]: a built-in function that is of no use to anybody.
+const STAND_IN: &str = "shell_in";
+
+/// CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' \[, 'function'\] or CREATE TYPE of an extension that there is; `None` for any other statement.
 pub(crate) fn linked(node: &Node) -> Option<Linked> {
+    if let Some((base, node)) = base_type::catalog::declared(node) {
+        return Some(Linked { node, member: Member::Type(base) });
+    }
     let Node::CreateFunctionStmt(create) = node else { return None };
     let mut create = create.clone();
     let (mut found, mut is_c) = (None, false);
@@ -192,7 +248,7 @@ pub(crate) fn linked(node: &Node) -> Option<Linked> {
         match (option.defname.as_deref(), &mut option.arg) {
             (Some("language"), Some(language @ Node::String(_))) => {
                 is_c = matches!(&*language, Node::String(said) if said.eq_ignore_ascii_case("c"));
-                *language = Node::String("plpgsql".into());
+                *language = Node::String("internal".into());
             }
             (Some("as"), Some(Node::List(said))) => {
                 let text = |at: usize| match said.get(at) {
@@ -200,14 +256,14 @@ pub(crate) fn linked(node: &Node) -> Option<Linked> {
                     _ => None,
                 };
                 found = text(0).map(|library| (library, text(1).unwrap_or_else(|| name.clone())));
-                *said = vec![Some(Node::String(NOTHING.into()))];
+                *said = vec![Some(Node::String(STAND_IN.into()))];
             }
             _ => {}
         }
     }
     let (library, symbol) = found.filter(|_| is_c)?;
     named_library(&library)?;
-    Some(Linked { node: Node::CreateFunctionStmt(create), library, symbol })
+    Some(Linked { node: Node::CreateFunctionStmt(create), member: Member::Function { library, symbol } })
 }
 
 fn named_library(library: &str) -> Option<&'static Extension> {
@@ -215,12 +271,28 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 }
 
 impl Linked {
-    /// Has the function that was just made be one in C.
+    /// Has the function that was just made be one in C, and the domain a base type.
     pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
-        let made = catalog.functions().find(|function| function.src == NOTHING).map(|function| function.oid);
-        let made = made.ok_or_else(|| Error::internal(format!("the function {} was not made", self.symbol)))?;
-        catalog.alter_function(made, |function| {
-            (function.lang, function.src, function.bin) = (C, self.symbol, self.library);
+        let (library, symbol) = match self.member {
+            Member::Function { library, symbol } => (library, symbol),
+            Member::Type(base) => return base_type::catalog::install(base, catalog),
+        };
+        let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
+        let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
+        // A function that takes a dictionary comes with a dictionary of its own name.
+        if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
+            let (name, namespace, owner) = (made.name, made.namespace, made.owner);
+            catalog.create_ts_dictionary(TsDictionary {
+                oid: 0,
+                name,
+                namespace,
+                owner,
+                template: 0,
+                options: None,
+            })?;
+        }
+        catalog.alter_function(made.oid, |function| {
+            (function.lang, function.src, function.bin) = (C, symbol, library);
         })
     }
 }
@@ -231,13 +303,34 @@ pub(crate) fn is_native(function: u32) -> bool {
 }
 
 /// Calls the function of an extension that `pg_proc` has under this oid; `None` for one that is none.
-pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Value>> {
-    let symbol = builtin::proc_by_oid(function).filter(|_| is_native(function))?.src;
-    let mut all = ALL.iter().flat_map(|extension| extension.functions);
-    Some(match all.find(|(known, _)| *known == symbol) {
-        Some((_, body)) => body(call, arguments),
-        None => Err(not_yet(&format!("the function {symbol}"))),
-    })
+pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
+    let row = builtin::proc_by_oid(function).filter(|_| is_native(function))?;
+    Some(computed(row.src, call, arguments).map(|value| match value {
+        Value::Array(set) if row.retset => set.values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect(),
+        value => vec![value],
+    }))
+}
+
+fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut all = base_type::runtime::FUNCTIONS.iter().chain(ALL.iter().flat_map(|extension| extension.functions));
+    if let Some((_, body)) = all.find(|(known, _)| *known == symbol) {
+        return body(call, arguments);
+    }
+    let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
+    let sent =
+        call.args.iter().zip(arguments).map(|(of, value)| Ok(base_type::forms::sendable(*of, value)?.into_owned()));
+    let sent = sent.collect::<Result<Vec<_>>>()?;
+    distance(bytes(&sent, 0), bytes(&sent, 1)).map(Value::Float8)
+}
+
+/// The distance with this symbol (`pg_proc.prosrc`); `None` for another function.
+pub fn distance(symbol: &str) -> Option<Distance> {
+    ALL.iter().flat_map(|extension| extension.distances).find(|(known, _)| *known == symbol).map(|(_, body)| *body)
+}
+
+/// An array of one dimension.
+fn array(values: impl Iterator<Item = Value>) -> Value {
+    Value::Array(Box::new(Array::one(values.map(|value| Some(value).filter(|value| !value.is_null())).collect())))
 }
 
 fn text(arguments: &[Value], at: usize) -> &str {
@@ -268,13 +361,16 @@ mod tests {
 
     #[test]
     fn scripts_name_the_functions_that_there_are() {
-        for extension in &ALL {
+        // The oids of base types stay known in the process, so each extension gets ids of its own.
+        for (first, extension) in (1000..).step_by(100).zip(&ALL) {
             let (mut names, mut found) = (Names::new(), Vec::new());
-            for (id, parsed) in (1..).zip(extension.statements().unwrap()) {
+            for (id, parsed) in (first..).zip(extension.statements().unwrap()) {
                 let defined = names.define(&parsed, id, &Facts::default());
                 let defined = defined.unwrap_or_else(|error| panic!("{}: {error}", parsed.text()));
                 assert!(defined.made.is_some(), "{}", parsed.text());
-                found.extend(linked(&parsed.node).map(|linked| linked.symbol));
+                if let Some(Member::Function { symbol, .. }) = linked(&parsed.node).map(|linked| linked.member) {
+                    found.push(symbol);
+                }
             }
             for (function, _) in extension.functions {
                 assert!(found.iter().any(|known| known == function), "{} has no function {function}", extension.name);

@@ -56,6 +56,7 @@ pub(super) const EXTENSION: Extension = Extension {
         }),
     ],
     settings: &[(SIMILARITY, "0.3"), (WORD, "0.6"), (STRICT_WORD, "0.5")],
+    ..Extension::EMPTY
 };
 
 /// As PostgreSQL keeps one: its bytes, or a hash of them where they are more than three.

@@ -29,7 +29,7 @@ pub(super) const EXTENSION: Extension = Extension {
         ("pg_random_bytes", |_, arguments| random(number(arguments, 0))),
         ("pg_random_uuid", |_, _| Ok(Value::Uuid(super::uuid_ossp::version_4()))),
     ],
-    settings: &[],
+    ..Extension::EMPTY
 };
 
 /// Most bytes that `gen_random_bytes` gives.

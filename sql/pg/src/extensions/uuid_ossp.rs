@@ -29,7 +29,7 @@ pub(super) const EXTENSION: Extension = Extension {
         ("uuid_generate_v4", |_, _| Ok(Value::Uuid(version_4()))),
         ("uuid_generate_v5", |_, arguments| named(arguments, 5)),
     ],
-    settings: &[],
+    ..Extension::EMPTY
 };
 
 /// Steps of 100 nanoseconds from 1582-10-15 to 2000-01-01.

@@ -305,7 +305,11 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
 fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
     let mut name = BytesMut::new();
     for (value, pg_type) in values.iter().zip(types) {
-        key::encode(value, key::KeyColumn { nullable: true, ..key::KeyColumn::primary(*pg_type) }, &mut name);
+        key::encode(
+            value,
+            key::KeyColumn { nullable: true, ..key::KeyColumn::primary(pg_type.plain().key_type()) },
+            &mut name,
+        );
     }
     name.freeze()
 }

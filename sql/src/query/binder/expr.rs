@@ -221,9 +221,19 @@ impl Binder<'_> {
 
     /// A function that Arrow has.
     fn call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<Held>> {
+        if tree::function(call.oid).is_none() {
+            self.context.statement.recall_functions();
+        }
         let Some(known) = tree::function(call.oid) else { return Ok(None) };
         if call.retset {
             return Err(refused("a set in an expression"));
+        }
+        if let (Some(distance), [a, b]) = (pg::extensions::distance(known.body), &call.args[..])
+            && [a, b].iter().all(|operand| pg::types::is_of_extension(operand.ty))
+        {
+            let form = PgType::Float8.plain();
+            let expr = function::call(known.body, Work::Distance(distance), self.scalars(&call.args)?, form);
+            return Ok(Some(Held { expr, form }));
         }
         if let ("nextval", [sequence]) = (known.name, &call.args[..]) {
             return self.next_value(sequence).map(Some);
@@ -291,6 +301,7 @@ impl Binder<'_> {
 
     /// One function for a whole tree: its arguments are what no function computes.
     fn computed(&mut self, expr: &Expr) -> SqlResult<Held> {
+        self.context.statement.recall_functions();
         let (volatility, asks) = tree::behaviour(expr);
         if asks {
             return Err(refused("a function that asks the session"));

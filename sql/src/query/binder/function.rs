@@ -33,6 +33,8 @@ use crate::{
 pub(super) enum Work {
     /// `pg` computes an expression; the text tells it from others.
     Computed(Arc<Computation>, String),
+    /// An extension computes a number from the stored bytes of two values.
+    Distance(pg::extensions::Distance),
     /// The same value in another form.
     Held,
     /// Bytes that compare as the value does.
@@ -135,6 +137,11 @@ impl PgFunction {
                 }
                 Ok(builder.finish())
             }
+            Work::Distance(distance) => {
+                let pairs = arguments[0].as_binary::<i32>().iter().zip(arguments[1].as_binary::<i32>());
+                let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
+                Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
+            }
             Work::Held => {
                 let mut builder = ColumnBuilder::stored(self.form, rows);
                 for row in 0..rows {
@@ -150,7 +157,7 @@ impl PgFunction {
                         Value::Null => keys.append_null(),
                         value => {
                             key.clear();
-                            pg::keys::write(&value, &mut key);
+                            pg::keys::write(self.forms[0].pg_type.oid(), &value, &mut key)?;
                             keys.append_value(&key);
                         }
                     }

@@ -79,6 +79,7 @@ impl Binder<'_> {
             minmax: None,
             ..query.clone()
         };
+        self.context.statement.recall_functions();
         let (volatile, asks) = rest
             .targets
             .iter()

@@ -302,7 +302,8 @@ impl Names {
         let schema = if visible { String::new() } else { format!("{}.", quoted(&object.schema)) };
         let array = if pg::types::is_array(oid) { "[]" } else { "" };
         let name = if pg::types::is_multirange(oid) { object.others.first() } else { None };
-        Datum::text(format!("{schema}{}{array}", quoted(name.unwrap_or(&object.name))))
+        let modifier = number(type_mod).map_or_else(String::new, |number| format!("({number})"));
+        Datum::text(format!("{schema}{}{modifier}{array}", quoted(name.unwrap_or(&object.name))))
     }
 
     fn index_of(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
@@ -431,7 +432,7 @@ pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, i
         names::of_table(table, snapshot).and_then(|names| Ok(names.shown_index(&index.name, &definition, &schemas)?));
     shown.unwrap_or_else(|error: SqlError| {
         // The engine behind the door knows btree and hash.
-        if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED {
+        if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED && definition.contains(" USING btree ") {
             tracing::error!(index = index.name, %error, "an index could not be shown as PostgreSQL does");
         }
         let columns = index.keys.iter().map(|key| key.expr.clone()).collect();

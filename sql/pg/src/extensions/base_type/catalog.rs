@@ -1,0 +1,230 @@
+//! The catalog rows by which the analyser knows a base type.
+//!
+//! In the catalog every base type is a domain over `text`, which gives the type a name, an array type and dependencies.
+//! A text type stays such a domain. Any other type gets a row that hides the domain's row from the analyser.
+//! That row is an enum, so that values can be sorted, and of the string category, so that casts pass until `lower` checks them.
+//!
+//! This module relies on details of `rupg-pgcatalog`, whose version is pinned. The scripts in `tests/psql` cover each detail.
+
+use std::sync::PoisonError;
+
+use rupg_analyze::{Expr, node};
+use rupg_catalog::{Catalog, RangePart, Type};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::{self, NewDomainRows, SessionDomain, SessionType, TypeRow};
+use rupg_sql::nodes::{Node, ObjectType};
+use rupg_types::{Value, oid};
+
+use super::{BaseType, COMPARISONS, INSTALLED, exactly, installed, runtime, within};
+use crate::{
+    extensions::ALL,
+    parsed::{not_yet, parse},
+};
+
+/// Distance from a type's oid to three unused oids of the same object.
+const SPARE_OIDS: u32 = 900;
+/// `pg_proc.oid` of `enum_in`. The function is stable, so the engine computes no cast of the type in advance.
+const ENUM_IN: u32 = 3506;
+/// The same for `enum_out`.
+const ENUM_OUT: u32 = 3507;
+
+/// For `CREATE TYPE name` of a base type: the type, and the statement that the crates run instead.
+pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
+    let Node::DefineStmt(define) = node else { return None };
+    let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
+    let mut all = ALL.iter().flat_map(|extension| extension.types);
+    let is_bare = define.kind == ObjectType::OBJECT_TYPE && define.definition.is_empty();
+    let found = all.find(|known| is_bare && known.name == &**name)?;
+    Some((found, parse(&format!("CREATE DOMAIN {name} AS pg_catalog.text")).ok()?.pop()?.node))
+}
+
+/// Records that the domain which a statement of [`declared`] has just made is a base type.
+pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> {
+    let object = crate::oids::object_of(catalog.next_oid());
+    let made = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
+    let (Some(made), Some(text)) = (made, builtin::type_by_oid(oid::TEXT)) else {
+        return Err(Error::internal(format!("the type {} was not made", base.name)));
+    };
+    runtime::register();
+    if !base.is_text {
+        let (first, input, output) = (made.oid + SPARE_OIDS, ENUM_IN, ENUM_OUT);
+        let hidden = TypeRow { name: "", namespace: 0, kind: b'e', preferred: false, input, output, ..*text };
+        builtin::add_system_type(TypeRow { oid: first, array: first + 1, ..hidden });
+        builtin::add_system_type(TypeRow { oid: first + 1, array: made.array, ..hidden });
+    }
+    INSTALLED.write().unwrap_or_else(PoisonError::into_inner).insert(made.oid, base);
+    Ok(())
+}
+
+/// Adds the rows of the base types to what the analyser knows of a catalog. The thread's types may change.
+pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
+    if installed(catalog).next().is_none() {
+        return;
+    }
+    for (row, base) in catalog.types().filter_map(|row| Some((row, exactly(row.oid)?))) {
+        if !base.is_text {
+            all.insert(0, hiding(row));
+        }
+        all.extend(comparisons(row, base));
+    }
+    if installed(catalog).any(|base| base.modifier.is_some()) {
+        all.push(modifier_input());
+    }
+    builtin::use_session_types(all.clone());
+    for known in all {
+        let SessionType::Domain(domain) = known else { continue };
+        for (_, stored) in &mut domain.checks {
+            // An empty text fails when a value is checked. `check` has refused such a domain before.
+            *stored = prepared(stored, catalog).unwrap_or_default();
+        }
+        // PL/pgSQL compares constants before `lower` sees them, unless their domain has a constraint.
+        if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
+            let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
+            domain.checks.push((String::new(), always.unwrap_or_default()));
+        }
+    }
+}
+
+fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
+    let mut expr = node::read(stored)?;
+    super::prepare(&mut expr, catalog)?;
+    node::write(&expr)
+}
+
+/// The row that hides a type's domain. The crates copy a domain's array row from a template, which [`install`] has added.
+fn hiding(row: &Type) -> SessionType {
+    let rows = NewDomainRows {
+        oid: row.oid + SPARE_OIDS + 2,
+        name: format!("{} template", row.name),
+        array: row.oid,
+        array_name: row.name.clone(),
+        namespace: row.namespace,
+        base: row.oid + SPARE_OIDS,
+        typmod: -1,
+        collation: 0,
+    };
+    SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
+}
+
+/// A type's comparisons. The operators keep built-in oids, because row comparisons need a built-in operator family.
+fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
+    let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
+    let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
+    all.filter(|known| COMPARISONS.contains(&known.name)).map(|known| {
+        SessionType::Operator(builtin::SessionOperator {
+            oid: known.oid,
+            name: known.name.to_owned(),
+            namespace: row.namespace,
+            kind: known.kind,
+            can_merge: known.can_merge,
+            can_hash: known.can_hash,
+            left: row.oid,
+            right: row.oid,
+            result: known.result,
+            commutator: known.commutator,
+            negator: known.negator,
+            code: known.code,
+        })
+    })
+}
+
+/// Types of users have 0 as `typmodin`. A function with oid 0 lets the analyser read their modifier as it reads that of `bit`.
+fn modifier_input() -> SessionType {
+    SessionType::Function(builtin::SessionFunction {
+        oid: 0,
+        name: String::new(),
+        namespace: 0,
+        lang: 0,
+        strict: true,
+        retset: false,
+        volatile: b'i',
+        cost: 1.0,
+        leakproof: false,
+        kind: b'f',
+        rettype: oid::INT4,
+        argtypes: Vec::new(),
+        allargtypes: Vec::new(),
+        argmodes: Vec::new(),
+        argnames: Vec::new(),
+        variadic: 0,
+        argdefaults: None,
+        nargdefaults: 0,
+        src: "bittypmodin".to_owned(),
+    })
+}
+
+/// Refuses what [`modifier_input`] lets pass: 42601 for a type without modifiers, 22023 for a modifier that is too large.
+pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
+    if type_mod < 0 {
+        return Ok(());
+    }
+    let Some(row) = builtin::type_by_oid(super::element(oid).unwrap_or(oid)) else { return Ok(()) };
+    match exactly(row.oid).and_then(|base| base.modifier.as_ref()) {
+        Some(modifier) => (modifier.check)(type_mod),
+        None if row.modin != 0 => Ok(()),
+        None => {
+            Err(Error::new(SqlState::SYNTAX_ERROR, format!("type modifier is not allowed for type \"{}\"", row.name)))
+        }
+    }
+}
+
+/// 0A000 for a new object whose values the crates would compare without `lower`.
+pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
+    if installed(catalog).next().is_none() {
+        return Ok(());
+    }
+    let refuse = |what: &str, oid: u32| match within(oid) {
+        Some((_, base)) => Err(not_yet(&format!("{what} of type {}", base.name))),
+        None => Ok(()),
+    };
+    match statement {
+        Node::CreateRangeStmt(_) => catalog.types().try_for_each(|row| match &row.range {
+            Some(RangePart::Range(range)) => refuse("a range", range.subtype),
+            _ => Ok(()),
+        }),
+        Node::CreateStmt(_) => catalog.relations().try_for_each(|table| {
+            let Some(key) = &table.partition_key else { return Ok(()) };
+            let computed = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default();
+            let columns = key.attrs.iter().filter_map(|number| table.column(*number)).map(|column| column.ty);
+            columns.chain(computed.iter().map(|expr| expr.ty)).try_for_each(|oid| refuse("a partition key", oid))
+        }),
+        Node::CreateDomainStmt(_) => {
+            let checks = catalog.constraints().filter(|constraint| constraint.domain != 0);
+            checks.filter_map(|check| check.expr.as_deref()).try_for_each(|stored| prepared(stored, catalog).map(drop))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// What `pg_type` shows of a base type in place of the domain's value; `None` where the two agree.
+pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
+    let base = exactly(oid)?;
+    let function = |suffix: &str| {
+        let is_it = |name: &str| name.strip_prefix(base.name).is_some_and(|rest| rest.trim_matches('_') == suffix);
+        catalog.functions().find(|function| is_it(&function.name)).map(|function| Value::Oid(function.oid))
+    };
+    match column {
+        "typtype" => Some(Value::Char(b'b')),
+        "typbasetype" => Some(Value::Oid(0)),
+        "typcategory" if !base.is_text => Some(Value::Char(b'U')),
+        "typcollation" if !base.is_text => Some(Value::Oid(0)),
+        "typinput" => function("in"),
+        "typoutput" => function("out"),
+        "typreceive" => function("recv"),
+        "typsend" => function("send"),
+        _ => None,
+    }
+}
+
+/// 0A000 in place of an error that the crates give because of the hiding row.
+pub(crate) fn refusal(error: &Error) -> Option<Error> {
+    let is_about = |begin: &str| {
+        let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;
+        let all = INSTALLED.read().unwrap_or_else(PoisonError::into_inner);
+        all.values().any(|base| base.name == name && !base.is_text).then_some(name)
+    };
+    let cast =
+        is_about("invalid input value for enum ").map(|name| format!("an implicit cast to {name} in this place"));
+    let subscript = || is_about("cannot subscript type ").map(|name| format!("a subscript of type {name}"));
+    cast.or_else(subscript).map(|what| not_yet(&what).with_position(error.position()))
+}

@@ -1,0 +1,96 @@
+//! Text and binary forms of base types, also inside of arrays and rows.
+
+use std::borrow::Cow;
+
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_types::{Array, Recv, Value, oid};
+
+use super::{BaseType, below, element, within};
+
+/// Changes one value of a base type, which is given as its output. `None` leaves the value and its type.
+pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
+
+/// Changes each value of a base type inside of a value. `field` gives the new type of a row's field.
+pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
+    match value {
+        Value::Text(text) => {
+            if let Some(new) = below(of).map(|(_, base)| change(base, text)).transpose()?.flatten() {
+                *value = new;
+            }
+        }
+        Value::Array(array) => {
+            let of = element(of).unwrap_or_default();
+            array.values.iter_mut().flatten().try_for_each(|value| change_each(of, value, change, field))?;
+        }
+        Value::Record(record) => {
+            for (of, value) in record.types.iter_mut().zip(&mut record.values) {
+                change_each(*of, value, change, field)?;
+                *of = field(*of);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Refuses a value, or an array of values, that does not fit a type modifier.
+pub(super) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
+    let check = |base: &BaseType, text: &str| match &base.modifier {
+        Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
+        _ => Ok(None),
+    };
+    change_each(of, &mut value, &check, |of| of)?;
+    Ok(value)
+}
+
+/// The input function of any type.
+pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
+    let Some((_, base)) = within(of).filter(|(_, base)| !base.is_text) else {
+        let value = rupg_func::input(of, text, type_mod, session);
+        return value.map_err(|error| super::catalog::refusal(&error).unwrap_or(error));
+    };
+    let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
+    let Some(element) = element(of) else { return fit(of, Value::Text((base.input)(text)?), type_mod) };
+    let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
+    array_of(texts, |item| input(element, &item, type_mod, session))
+}
+
+fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {
+    let values = array.values.into_iter().map(|item| item.map(&read).transpose()).collect::<Result<_>>()?;
+    Ok(Value::Array(Box::new(Array { dims: array.dims, values })))
+}
+
+/// The receive function of a base type or of its arrays; `None` for another type.
+pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
+    let (_, base) = within(of)?;
+    let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
+    let value = match element(of) {
+        None => one(bytes),
+        Some(element) => {
+            whole(bytes, |bytes| array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one))
+        }
+    };
+    Some(value.and_then(|value| fit(of, value, type_mod)))
+}
+
+/// Reads a value. 22P03 when bytes are left over.
+fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
+    let mut bytes = Recv::new(bytes);
+    let value = read(&mut bytes)?;
+    match bytes.remaining() {
+        0 => Ok(value),
+        _ => Err(Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")),
+    }
+}
+
+/// A value in which the values of base types are their binary forms, which the crates send as they are.
+pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
+    if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
+        return Ok(Cow::Borrowed(value));
+    }
+    let mut value = value.clone();
+    change_each(of, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |of| of)?;
+    Ok(Cow::Owned(value))
+}

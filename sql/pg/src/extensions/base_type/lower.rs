@@ -1,0 +1,289 @@
+//! Replaces the casts, comparisons and sorts of base types by calls of `runtime`.
+//!
+//! ```text
+//!   a = b          sort_key(a) = sort_key(b)
+//!   GROUP BY a     GROUP BY sort_key(a)          the first row of a group gives `a`
+//! ```
+//!
+//! The row engine and the plans over columns both run the lowered query.
+
+use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SetOp, SetTree, SortGroup, Target, types};
+use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{
+    COMPARISONS, LIKES, MATCHES, below, catalog, each_child, element, forms, operator_name, replace, retype,
+    runtime::{self, Function},
+    within,
+};
+use crate::{parsed::not_yet, walk::clauses_mut};
+
+/// Functions that compare the elements of arrays and give none of the elements back.
+const SEARCHES: [&str; 6] =
+    ["arraycontains", "arraycontained", "arrayoverlap", "array_position", "array_positions", "width_bucket"];
+/// `pg_proc.oid` of `texticregexeq`.
+const MATCHES_FOLDED: u32 = 1238;
+/// The same for `texticregexne`.
+const DIFFERS_FOLDED: u32 = 1239;
+
+/// Lowers a query and all queries inside of it.
+pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
+    let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
+    let with = query.ctes.iter_mut().map(|cte| &mut cte.query);
+    members.chain(with).try_for_each(|inner| self::query(inner, catalog))?;
+    clauses_mut(query).try_for_each(|part| self::query(part, catalog))?;
+    query.exprs_mut().into_iter().try_for_each(|expr| expression(expr, catalog))?;
+    let pass = Pass { catalog };
+    pass.orders(query)?;
+    pass.set_operation(query)
+}
+
+/// Lowers an expression.
+pub(super) fn expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
+    if let ExprKind::SubLink(link) = &mut expr.kind {
+        link.alternative = None;
+        query(&mut link.query, catalog)?;
+        return link.test.iter_mut().try_for_each(|test| expression(test, catalog));
+    }
+    let mut done = Ok(());
+    each_child(expr, &mut |child| {
+        if done.is_ok() {
+            done = expression(child, catalog);
+        }
+    });
+    done?;
+    cast(expr)?;
+    Pass { catalog }.comparison(expr)
+}
+
+/// True for a base type that is no text, and for its arrays.
+fn is_distinct(of: u32) -> bool {
+    within(of).is_some_and(|(_, base)| !base.is_text)
+}
+
+fn cast(expr: &mut Expr) -> Result<()> {
+    let (to, type_mod) = (expr.ty, expr.typmod);
+    let is_string = |of: u32| of == oid::UNKNOWN || (types::category(of) == types::STRING && !is_distinct(of));
+    let is_modified = type_mod >= 0 && is_distinct(to);
+    if is_modified {
+        catalog::check_modifier(to, type_mod)?;
+    }
+    let inner = match &expr.kind {
+        ExprKind::Const(value) if is_modified => return forms::fit(to, value.clone(), type_mod).map(drop),
+        ExprKind::Relabel(inner, _) if is_modified => inner,
+        ExprKind::CoerceViaIo(inner, _) if !is_string(to) && (is_distinct(to) || is_distinct(inner.ty)) => {
+            if !is_string(inner.ty) && runtime::declared_cast(inner.ty, to).is_none() {
+                let message = format!("cannot cast type {} to {}", types::name(inner.ty), types::name(to));
+                return Err(Error::new(SqlState::CANNOT_COERCE, message).with_position(expr.location));
+            }
+            inner
+        }
+        _ => return Ok(()),
+    };
+    let arguments = vec![Expr::clone(inner), Expr::constant(Value::Int4(type_mod), oid::INT4, -1, None)];
+    expr.kind = Function::Cast.call(arguments, to).kind;
+    Ok(())
+}
+
+fn key(expr: Expr) -> Expr {
+    let gives = match runtime::key_type(expr.ty) {
+        gives if gives != expr.ty => gives,
+        _ if element(expr.ty).is_some() => oid::RECORD_ARRAY,
+        _ => oid::RECORD,
+    };
+    Function::Key.call(vec![expr], gives)
+}
+
+/// The sort key of an expression whose value is needed too. 0A000 where computing the expression twice would show.
+fn key_beside(expr: &Expr) -> Result<Expr> {
+    let volatile = expr.find(0, &mut |expr, _| match &expr.kind {
+        ExprKind::Func(call) => builtin::proc_by_oid(call.oid).filter(|row| row.volatile == b'v'),
+        _ => None,
+    });
+    match volatile {
+        Some(_) => Err(not_yet(&format!("sorting or grouping a volatile expression of type {}", types::name(expr.ty)))),
+        None => Ok(key(expr.clone())),
+    }
+}
+
+/// The items of a query that name targets by their places.
+fn items(query: &mut Query) -> impl Iterator<Item = &mut SortGroup> {
+    let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
+    query.group.iter_mut().chain(&mut query.sort).chain(&mut query.distinct).chain(windows)
+}
+
+/// Calls `change` for each operation of a tree of set operations.
+fn each_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
+    change(op);
+    for part in [&mut op.left, &mut op.right] {
+        if let SetTree::Op(op) = part {
+            each_operation(op, change);
+        }
+    }
+}
+
+struct Pass<'a> {
+    catalog: &'a Catalog,
+}
+
+impl Pass<'_> {
+    /// True when values of the type may contain values of base types.
+    fn contains(&self, of: u32) -> bool {
+        if of < FIRST_NORMAL_OID {
+            return matches!(of, oid::RECORD | oid::RECORD_ARRAY);
+        }
+        let fields = types::row(types::base(of)).and_then(|row| self.catalog.relation(row.relid));
+        below(of).is_some()
+            || element(of).is_some_and(|element| self.contains(element))
+            || fields.is_some_and(|fields| fields.columns.iter().any(|column| self.contains(column.ty)))
+    }
+
+    /// The same for an expression, which may tell the fields of an anonymous row.
+    fn needs_key(&self, expr: &Expr) -> bool {
+        match &expr.kind {
+            ExprKind::Row(fields, _) => fields.iter().any(|field| self.needs_key(field)),
+            _ => self.contains(expr.ty),
+        }
+    }
+
+    fn keys(&self, args: &mut [Expr]) {
+        args.iter_mut().filter(|argument| self.contains(argument.ty)).for_each(|argument| replace(argument, key));
+    }
+
+    fn comparison(&self, expr: &mut Expr) -> Result<()> {
+        if !expr.children().into_iter().any(|child| self.needs_key(child)) {
+            return Ok(());
+        }
+        let (function, args) = match &mut expr.kind {
+            ExprKind::NullIf { args, .. } => (Function::NullIf, args),
+            ExprKind::MinMax { greatest: true, args, .. } => (Function::Greatest, args),
+            ExprKind::MinMax { args, .. } => (Function::Least, args),
+            ExprKind::Func(call) if matches!(built_in(call.oid), "array_remove" | "array_replace") => {
+                (Function::Replace, &mut call.args)
+            }
+            ExprKind::Func(call) => {
+                // The engine negates an operator by its oid, which would bring the old function back.
+                if MATCHES.contains(&operator_name(call.oid)) {
+                    call.form = FuncForm::Call;
+                }
+                return self.call(&mut call.oid, &mut call.args);
+            }
+            ExprKind::Distinct { equal: func, args, .. } | ExprKind::ScalarArrayOp { func, args, .. } => {
+                return self.call(func, args);
+            }
+            ExprKind::Window(call) => return self.call(&mut call.oid, &mut call.args),
+            ExprKind::Agg(call) => return self.aggregate(call),
+            _ => return Ok(()),
+        };
+        expr.kind = function.call(std::mem::take(args), expr.ty).kind;
+        Ok(())
+    }
+
+    fn call(&self, function: &mut u32, args: &mut [Expr]) -> Result<()> {
+        let (name, operator) = (built_in(*function), operator_name(*function));
+        let Some(first) = args.first().map(|first| first.ty) else { return Ok(()) };
+        if COMPARISONS.contains(&operator) || SEARCHES.contains(&name) {
+            self.keys(args);
+        } else if let (Some((citext, _)), true) = (below(first), LIKES.contains(&operator)) {
+            args.iter_mut().for_each(|argument| retype::convert(argument, citext));
+            self.keys(args);
+        } else if let (Some((citext, _)), true) = (below(first), MATCHES.contains(&operator)) {
+            *function = if operator.starts_with('!') { DIFFERS_FOLDED } else { MATCHES_FOLDED };
+            for argument in args {
+                retype::convert(argument, citext);
+                let gives = runtime::key_type(argument.ty);
+                replace(argument, |argument| Function::FoldWide.call(vec![argument], gives));
+            }
+        } else if makes_json(name) {
+            for argument in args.iter_mut().filter(|argument| self.needs_key(argument)) {
+                let gives = runtime::json_type(argument.ty);
+                replace(argument, |argument| Function::Json.call(vec![argument], gives));
+            }
+        } else if (matches!(name, "min" | "max") || name.starts_with("enum_")) && self.contains(first) {
+            let what = format!("function {name}({})", types::name(first));
+            let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, format!("{what} does not exist"));
+            return Err(if below(first).is_some() { missing() } else { not_yet(&what) });
+        }
+        Ok(())
+    }
+
+    fn aggregate(&self, call: &mut Aggref) -> Result<()> {
+        let name = built_in(call.oid);
+        if call.kind != b'n' {
+            return Err(not_yet(&format!("{name} WITHIN GROUP over a type of an extension")));
+        }
+        if name == "count" && !call.distinct.is_empty() {
+            self.keys(&mut call.args);
+            return Ok(());
+        }
+        for at in 0..call.args.len() {
+            let mut items = call.order.iter_mut().chain(&mut call.distinct).filter(|item| item.target == at).peekable();
+            if items.peek().is_some() && self.needs_key(&call.args[at]) {
+                items.for_each(|item| item.target = call.args.len());
+                call.args.push(key_beside(&call.args[at])?);
+            }
+        }
+        self.call(&mut call.oid, &mut call.args[..call.nargs])
+    }
+
+    /// GROUP BY, ORDER BY, DISTINCT and windows read an added target with the sort key.
+    fn orders(&self, query: &mut Query) -> Result<()> {
+        for at in 0..query.targets.len() {
+            if !items(query).any(|item| item.target == at) {
+                continue;
+            }
+            // A set operation casts the targets of a member after the member has chosen their order.
+            let sorted = query.targets[at].expr.strip_implicit();
+            if !self.needs_key(sorted) {
+                continue;
+            }
+            if !query.grouping_sets.is_empty() && query.group.iter().any(|item| item.target == at) {
+                return Err(not_yet(&format!("a grouping set over type {}", types::name(sorted.ty))));
+            }
+            let (expr, place) = (key_beside(sorted)?, query.targets.len());
+            query.targets.push(Target { name: String::new(), expr, origin: None, junk: true });
+            items(query).filter(|item| item.target == at).for_each(|item| item.target = place);
+        }
+        Ok(())
+    }
+
+    /// Each member of UNION and its kin gives one more column with the sort key, which the operations compare.
+    fn set_operation(&self, query: &mut Query) -> Result<()> {
+        let Some(op) = &mut query.set_op else { return Ok(()) };
+        for (at, (of, _)) in op.columns.clone().into_iter().enumerate() {
+            let mut is_compared = false;
+            each_operation(op, &mut |op| is_compared |= !op.groups.is_empty() && self.contains(op.columns[at].0));
+            if !is_compared {
+                continue;
+            }
+            let (place, mut gives) = (op.columns.len(), of);
+            for relation in &mut query.relations {
+                let Some(member) = &mut relation.subquery else { continue };
+                if !self.contains(of) || !member.grouping_sets.is_empty() {
+                    return Err(not_yet("such a set operation over a type of an extension"));
+                }
+                let expr = key_beside(&member.targets[at].expr)?;
+                gives = expr.ty;
+                member.targets.insert(place, Target { name: String::new(), expr, origin: None, junk: false });
+                items(member).filter(|item| item.target >= place).for_each(|item| item.target += 1);
+                relation.columns.push(Column { name: String::new(), ty: gives, typmod: -1, not_null: false });
+            }
+            each_operation(op, &mut |op| {
+                op.columns.push((gives, -1));
+                op.groups.iter_mut().filter(|item| item.target == at).for_each(|item| item.target = place);
+            });
+        }
+        Ok(())
+    }
+}
+
+/// The name of a built-in function; empty for a function of a user.
+fn built_in(function: u32) -> &'static str {
+    builtin::proc_by_oid(function).filter(|_| function < FIRST_NORMAL_OID).map_or("", |row| row.name)
+}
+
+fn makes_json(name: &str) -> bool {
+    name.contains("to_json") || (name.starts_with("json") && (name.contains("_build_") || name.ends_with("_agg")))
+}

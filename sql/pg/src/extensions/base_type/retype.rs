@@ -1,0 +1,353 @@
+//! Gives back the type `citext` where the analyser has chosen `text` and PostgreSQL would not.
+//!
+//! ```text
+//!   c IN ('a', 'b')      coalesce(c, '') = 'a'      SELECT c UNION SELECT 'a'      replace(c, 'a', 'b')
+//! ```
+//!
+//! The analyser takes `citext` for a domain, and a domain beside a literal becomes its base type. This pass goes from the leaves up.
+//! An expression that gets `citext` back is wrapped in a marked cast to `text`. The parent takes the cast off or leaves it.
+
+use rupg_analyze::{Case, CastForm, Expr, ExprKind, Query, SetOp, SetTree, SubLinkKind, types};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_sql::nodes::{Node, TypeCast, TypeName};
+use rupg_types::oid::{ANY, TEXT, TEXT_ARRAY, UNKNOWN, VARCHAR};
+
+use super::{COMPARISONS, LIKES, MATCHES, each_child, element, exactly, operator_name, replace, within};
+use crate::{
+    lists::children,
+    walk::{clauses_mut, visit_mut},
+};
+
+/// The type modifier of a marked cast, until the pass ends.
+const MARKED: i32 = -2;
+
+/// Makes each `x::text` of a statement `x::text::varchar::text`. The analyser keeps no trace of a cast from `text` to `text`.
+pub(crate) fn mark_casts(node: &mut Node) {
+    let mut inner = Vec::new();
+    children(node, &mut inner);
+    inner.into_iter().for_each(mark_casts);
+    let Node::TypeCast(cast) = node else { return };
+    let Some(text) = cast.typeName.as_deref().filter(|name| name.arrayBounds.is_empty()).cloned() else { return };
+    if matches!(text.names.as_slice(), [Some(Node::String(name))] if &**name == "text") {
+        for name in [text.clone(), TypeName { typeOid: VARCHAR, ..text }] {
+            let inner = TypeCast { arg: cast.arg.take(), typeName: Some(Box::new(name)), location: cast.location };
+            cast.arg = Some(Node::TypeCast(Box::new(inner)));
+        }
+    }
+}
+
+/// Retypes a query. Without `declared` every parameter has a type of its own.
+pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
+    Pass { declared, ..Pass::default() }.query(query);
+    visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
+}
+
+/// Retypes an expression outside of a query.
+pub(super) fn expression(expr: &mut Expr) {
+    Pass::default().expr(expr);
+    remove_marks(expr);
+}
+
+fn remove_marks(expr: &mut Expr) {
+    expr.each_mut(0, &mut |expr, depth| {
+        while let ExprKind::Relabel(middle, CastForm::Explicit) = &expr.kind
+            && let ExprKind::Relabel(inner, CastForm::Explicit) = &middle.kind
+            && (expr.ty, middle.ty, inner.ty) == (TEXT, VARCHAR, TEXT)
+        {
+            *expr = Expr::clone(inner);
+        }
+        expr.typmod = expr.typmod.max(-1);
+        depth > 0
+    });
+}
+
+/// The oid of `citext`, for that type, its arrays and domains over them.
+fn text_type(of: u32) -> Option<u32> {
+    within(of).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
+}
+
+fn is_plain(of: u32) -> bool {
+    matches!(of, TEXT | TEXT_ARRAY)
+}
+
+/// `citext` in place of `text`, and `citext[]` in place of `text[]`.
+fn shaped(like: u32, citext: u32) -> u32 {
+    if element(like).is_some() { types::array_of(citext) } else { citext }
+}
+
+/// The `citext` expression below an implicit cast to `text`.
+fn hidden(expr: &Expr) -> Option<&Expr> {
+    match &expr.kind {
+        ExprKind::Relabel(inner, CastForm::Implicit) if is_plain(expr.ty) => text_type(inner.ty).map(|_| &**inner),
+        _ => None,
+    }
+}
+
+/// Makes an expression of `text` or `text[]` one of `citext` or `citext[]`.
+pub(super) fn convert(expr: &mut Expr, citext: u32) {
+    let to = shaped(expr.ty, citext);
+    if let Some(inner) = hidden(expr) {
+        *expr = inner.clone();
+    }
+    match expr.kind {
+        _ if expr.ty == to => {}
+        ExprKind::Const(_) => expr.ty = to,
+        _ => replace(expr, |inner| Expr::new(ExprKind::Relabel(Box::new(inner), CastForm::Implicit), to)),
+    }
+}
+
+/// Says that an expression of `text` gives `citext`, and wraps the expression in a marked cast.
+fn mark(expr: &mut Expr, citext: u32) {
+    let (ty, location) = (expr.ty, expr.location);
+    if is_plain(ty) {
+        replace(expr, |inner| {
+            let inner = Box::new(Expr { ty: shaped(ty, citext), ..inner });
+            Expr { kind: ExprKind::Relabel(inner, CastForm::Implicit), ty, typmod: MARKED, location }
+        });
+    }
+}
+
+/// Takes a marked cast off; the oid of `citext` if there was such a cast.
+fn unmark(expr: &mut Expr) -> Option<u32> {
+    *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
+    text_type(expr.ty)
+}
+
+fn unmark_all(exprs: &mut [Expr]) {
+    for expr in exprs {
+        unmark(expr);
+    }
+}
+
+#[derive(Default)]
+struct Pass<'a> {
+    declared: Option<&'a [u32]>,
+    /// For each query around an expression: the column types of its relations.
+    levels: Vec<Vec<Vec<u32>>>,
+    /// The column types of the subquery whose test is being read.
+    tested: Vec<u32>,
+    /// The oid of `citext` when the operand of the innermost CASE has got that type back.
+    operand: Option<u32>,
+}
+
+impl Pass<'_> {
+    fn query(&mut self, query: &mut Query) {
+        self.levels.push(Vec::new());
+        for relation in &mut query.relations {
+            let mut given = Vec::new();
+            if let Some(inner) = &mut relation.subquery {
+                self.query(inner);
+                given = inner.targets.iter().map(|target| text_type(target.expr.ty)).collect();
+            } else if let Some(rows) = &mut relation.values {
+                rows.iter_mut().flatten().for_each(|value| self.expr(value));
+                let column = |at| self.unify(rows.iter_mut().filter_map(|row| row.get_mut(at)).collect());
+                given = (0..relation.columns.len()).map(column).collect();
+            } else if let Some(function) = &mut relation.function {
+                for (call, width) in &mut function.calls {
+                    self.expr(call);
+                    given.extend(std::iter::repeat_n(unmark(call), *width));
+                }
+            }
+            for (column, citext) in relation.columns.iter_mut().zip(given).filter(|(column, _)| is_plain(column.ty)) {
+                column.ty = citext.map_or(column.ty, |citext| shaped(column.ty, citext));
+            }
+            if let Some(level) = self.levels.last_mut() {
+                level.push(relation.columns.iter().map(|column| column.ty).collect());
+            }
+        }
+        self.set_operation(query);
+        let relations = std::mem::take(&mut query.relations);
+        query.exprs_mut().into_iter().for_each(|expr| self.expr(expr));
+        query.relations = relations;
+        query.ctes.iter_mut().for_each(|cte| self.query(&mut cte.query));
+        self.levels.pop();
+        if query.write.is_none() {
+            for target in &mut query.targets {
+                unmark(&mut target.expr);
+            }
+        }
+        clauses_mut(query).for_each(|part| self.query(part));
+    }
+
+    /// A column of UNION and its kin is `citext` when no member gives `text`.
+    fn set_operation(&mut self, query: &mut Query) {
+        fn set_type(op: &mut SetOp, at: usize, to: u32) {
+            op.columns[at].0 = to;
+            for part in [&mut op.left, &mut op.right] {
+                if let SetTree::Op(op) = part {
+                    set_type(op, at, to);
+                }
+            }
+        }
+        let Some(op) = &mut query.set_op else { return };
+        for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
+            let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
+            let targets = members.filter_map(|member| member.targets.get_mut(at));
+            let mut exprs: Vec<&mut Expr> = targets.map(|target| &mut target.expr).collect();
+            for expr in exprs.iter_mut().filter(|expr| expr.ty != plain) {
+                replace(expr, |inner| Expr::new(ExprKind::Relabel(Box::new(inner), CastForm::Implicit), plain));
+            }
+            let to = self.unify(exprs).map_or(plain, |citext| shaped(plain, citext));
+            if to != plain {
+                set_type(op, at, to);
+            }
+            query.relations.iter_mut().filter_map(|member| member.columns.get_mut(at)).for_each(|one| one.ty = to);
+            let level = self.levels.last_mut().into_iter().flatten();
+            level.filter_map(|columns| columns.get_mut(at)).for_each(|one| *one = to);
+        }
+    }
+
+    /// True for a literal or a parameter that is `text` only because nothing has said its type.
+    fn is_untyped(&self, expr: &Expr) -> bool {
+        let is_open = |number: usize, said: &[u32]| said.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
+        match expr.kind {
+            ExprKind::Const(_) => is_plain(expr.ty),
+            ExprKind::Param(number) => is_plain(expr.ty) && self.declared.is_some_and(|said| is_open(number, said)),
+            _ => false,
+        }
+    }
+
+    /// Makes all expressions `citext` when one is, and the others are too or have no type.
+    fn unify(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
+        let citext = text_type(exprs.iter().find_map(|expr| hidden(expr))?.ty)?;
+        exprs.iter().all(|expr| hidden(expr).is_some() || self.is_untyped(expr)).then_some(())?;
+        exprs.into_iter().for_each(|expr| convert(expr, citext));
+        Some(citext)
+    }
+
+    /// The same for operands. Beside `citext` itself the analyser has typed a literal rightly, so `text` was said there.
+    fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
+        let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
+        exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
+        self.unify(exprs)
+    }
+
+    fn expr(&mut self, expr: &mut Expr) {
+        let citext = match &mut expr.kind {
+            ExprKind::SubLink(link) => {
+                self.query(&mut link.query);
+                let columns: Vec<u32> = link.query.targets.iter().map(|target| target.expr.ty).collect();
+                let outer = std::mem::replace(&mut self.tested, columns);
+                link.test.iter_mut().for_each(|test| self.expr(test));
+                let first = std::mem::replace(&mut self.tested, outer).first().copied();
+                first.filter(|_| matches!(link.kind, SubLinkKind::Expr | SubLinkKind::Array)).and_then(text_type)
+            }
+            ExprKind::Case(case) => self.case(case),
+            _ => {
+                each_child(expr, &mut |child| self.expr(child));
+                self.node(expr)
+            }
+        };
+        citext.into_iter().for_each(|citext| mark(expr, citext));
+    }
+
+    fn case(&mut self, case: &mut Case) -> Option<u32> {
+        let outer = self.operand;
+        if let Some(operand) = &mut case.arg {
+            self.expr(operand);
+            self.operand = unmark(operand);
+        }
+        case.whens.iter_mut().for_each(|(when, _)| self.expr(when));
+        self.operand = outer;
+        let mut results: Vec<&mut Expr> = case.whens.iter_mut().map(|(_, then)| then).collect();
+        results.push(&mut case.default);
+        results.iter_mut().for_each(|result| self.expr(result));
+        self.unify(results)
+    }
+
+    /// Retypes an expression whose arguments are done; the oid of `citext` when the result has that type.
+    fn node(&self, expr: &mut Expr) -> Option<u32> {
+        match &mut expr.kind {
+            ExprKind::Var(var) => {
+                let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
+                text_type(*columns.get(usize::try_from(var.attnum - 1).ok()?)?)
+            }
+            ExprKind::SubColumn(at) => text_type(*self.tested.get(*at)?),
+            ExprKind::CaseTest => self.operand,
+            ExprKind::CoerceToDomain(inner, form) if exactly(expr.ty).is_some() => {
+                expr.kind = match &inner.kind {
+                    ExprKind::Const(_) => inner.kind.clone(),
+                    _ => ExprKind::Relabel(inner.clone(), *form),
+                };
+                None
+            }
+            ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
+            // The list of IN has no location, and gets its type together with the left side.
+            ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
+                self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
+            }
+            ExprKind::Row(fields, _) if expr.ty == rupg_types::oid::RECORD => {
+                unmark_all(fields);
+                None
+            }
+            ExprKind::Subscript(subscript) if subscript.assign.is_none() => unmark(&mut subscript.container),
+            ExprKind::PlaceHolder(holder) => unmark(&mut holder.expr),
+            ExprKind::NullIf { args, .. } | ExprKind::Distinct { args, .. } => {
+                self.unify_operands(args.iter_mut().collect())
+            }
+            ExprKind::ScalarArrayOp { func, args, .. } => self.list(args).or_else(|| self.call(func, args)),
+            ExprKind::Func(call) => self.call(&mut call.oid, &mut call.args),
+            ExprKind::Window(call) => self.call(&mut call.oid, &mut call.args),
+            ExprKind::Agg(call) => {
+                let (arguments, sorted) = call.args.split_at_mut_checked(call.nargs)?;
+                unmark_all(sorted);
+                self.call(&mut call.oid, arguments)
+            }
+            _ => None,
+        }
+    }
+
+    /// `x IN (…)`.
+    fn list(&self, args: &mut [Expr]) -> Option<u32> {
+        let [left, list @ Expr { location: None, .. }] = args else { return None };
+        match &mut list.kind {
+            ExprKind::Array { element, elements, .. } => {
+                let citext = self.unify(elements.iter_mut().chain([left]).collect())?;
+                (*element, list.ty) = (citext, types::array_of(citext));
+                Some(citext)
+            }
+            ExprKind::Const(_) => self.unify(vec![left, list]),
+            _ => None,
+        }
+    }
+
+    fn call(&self, function: &mut u32, args: &mut [Expr]) -> Option<u32> {
+        let citext = text_type(args.iter().find_map(hidden)?.ty)?;
+        let (row, operator) = (builtin::proc_by_oid(*function)?, operator_name(*function));
+        if COMPARISONS.contains(&operator) {
+            return self.unify_operands(args.iter_mut().collect());
+        }
+        if LIKES.contains(&operator) || MATCHES.contains(&operator) {
+            self.unify(args.iter_mut().collect());
+            return self.unify(args.iter_mut().take(1).collect());
+        }
+        if let Some(overload) = self.overload(row, args, citext) {
+            *function = overload.oid;
+            let taken = args.iter_mut().zip(overload.argtypes).filter(|(_, of)| **of == citext);
+            taken.for_each(|(argument, _)| convert(argument, citext));
+            return text_type(overload.rettype);
+        }
+        if row.argtypes.iter().all(|of| *of == ANY) {
+            unmark_all(args);
+        }
+        // The direct arguments of an ordered-set aggregate stand before those that are given here.
+        let declared =
+            &row.argtypes[if row.kind == b'a' { row.argtypes.len().saturating_sub(args.len()) } else { 0 }..];
+        let open = args.iter_mut().zip(declared).filter(|(_, of)| types::is_polymorphic(**of));
+        self.unify_operands(open.map(|(argument, _)| argument).collect()).filter(|_| types::is_polymorphic(row.rettype))
+    }
+
+    /// The function of the same name that takes `citext` where the chosen function takes `text`.
+    fn overload(&self, chosen: &ProcRow, args: &[Expr], citext: u32) -> Option<&'static ProcRow> {
+        builtin::procs_named(chosen.name).find(|other| {
+            let mut pairs = args.iter().zip(other.argtypes);
+            (other.kind, other.retset, other.argtypes.len()) == (chosen.kind, chosen.retset, args.len())
+                && types::base(other.rettype) == chosen.rettype
+                && pairs.clone().any(|(argument, of)| *of == citext && hidden(argument).is_some())
+                && pairs.all(|(argument, of)| {
+                    let is_open = hidden(argument).is_some() || self.is_untyped(argument);
+                    argument.ty == *of || (*of == citext && argument.ty == TEXT && is_open)
+                })
+        })
+    }
+}

@@ -1,0 +1,180 @@
+//! The functions that lowered statements call. Each function works for all base types.
+
+use std::{cmp::Ordering, sync::Once};
+
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm};
+use rupg_common::Result;
+use rupg_func::Call;
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Array, Value, oid};
+
+use super::{BaseType, Cast, below, element, forms, within};
+use crate::{
+    extensions::{Body, citext, number, text},
+    oids::{self, MAX_OBJECTS},
+    parsed::not_yet,
+};
+
+/// The functions, in the order of [`FUNCTIONS`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Function {
+    /// The value with a sort key in place of each value of a base type.
+    Key,
+    /// A cast from or to a base type. The second argument is the type modifier.
+    Cast,
+    /// The value with JSON in place of each value whose base type has a cast to `json`.
+    Json,
+    /// Lower case for the letters beyond ASCII, whose case the engine's regular expressions do not know.
+    FoldWide,
+    /// NULLIF.
+    NullIf,
+    /// GREATEST.
+    Greatest,
+    /// LEAST.
+    Least,
+    /// `array_remove`, or with a third argument `array_replace`.
+    Replace,
+}
+
+/// Their symbols and bodies. Scripts of extensions may name the symbols too.
+pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
+    ("sort_key", |call, arguments| key(call, arguments, 0)),
+    ("type_cast", cast),
+    ("type_json", json),
+    ("fold_wide", fold_wide),
+    ("type_nullif", null_if),
+    ("type_greatest", |call, arguments| extreme(call, arguments, Ordering::Greater)),
+    ("type_least", |call, arguments| extreme(call, arguments, Ordering::Less)),
+    ("type_replace", replace_elements),
+    ("type_in", |call, arguments| forms::input(call.ret, text(arguments, 0), -1, call.session)),
+    ("type_out", |_, arguments| Ok(Value::text(text(arguments, 0)))),
+    ("type_send", |call, arguments| Ok(forms::sendable(type_at(call, 0), &value_at(arguments, 0))?.into_owned())),
+    ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, (0, 1))? as i32))),
+];
+
+impl Function {
+    /// The functions have the oids of an object that no database reaches.
+    pub(super) fn oid(self) -> u32 {
+        oids::of_object(MAX_OBJECTS - 2).start + self as u32
+    }
+
+    /// A call whose result has the type `gives`.
+    pub(super) fn call(self, args: Vec<Expr>, gives: u32) -> Expr {
+        let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
+        Expr::new(ExprKind::Func(call), gives)
+    }
+}
+
+/// Makes the functions known to the engine, once in the process.
+pub(super) fn register() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let Some(like) = builtin::procs_named("hashtext").next() else { return };
+        for (oid, (name, _)) in (Function::Key.oid()..=Function::Replace.oid()).zip(FUNCTIONS) {
+            let (lang, strict) = (rupg_plpgsql::PLPGSQL_LANGUAGE, oid < Function::NullIf.oid());
+            builtin::add_system_proc(ProcRow { oid, name, src: name, namespace: 0, lang, strict, ..*like });
+        }
+    });
+}
+
+fn type_at(call: &Call<'_>, at: usize) -> u32 {
+    call.args.get(at).copied().unwrap_or_default()
+}
+
+fn value_at(arguments: &[Value], at: usize) -> Value {
+    arguments.get(at).cloned().unwrap_or(Value::Null)
+}
+
+/// The type of the sort keys of a type's values.
+pub(super) fn key_type(of: u32) -> u32 {
+    within(of).map_or(of, |_| if element(of).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
+}
+
+fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
+    let mut value = value_at(arguments, at);
+    let sort_key = |base: &BaseType, text: &str| Ok(Some(Value::Text((base.sort_key)(text)?)));
+    forms::change_each(type_at(call, at), &mut value, &sort_key, key_type)?;
+    Ok(value)
+}
+
+/// The order of two arguments that are not NULL.
+fn order(call: &Call<'_>, arguments: &[Value], (left, right): (usize, usize)) -> Result<Ordering> {
+    let of = key_type(type_at(call, left));
+    rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
+}
+
+/// The cast between two types that one of them declares.
+pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
+    let among = |casts: &'static [Cast], other| casts.iter().find(|(of, _)| *of == rupg_func::base_type(other));
+    below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
+}
+
+fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (from, value, type_mod) = (type_at(call, 0), value_at(arguments, 0), number(arguments, 1));
+    match (declared_cast(from, call.ret), &value) {
+        (Some((_, cast)), _) => forms::fit(call.ret, cast(&value)?, type_mod),
+        (None, Value::Text(text)) if from != call.ret => forms::input(call.ret, text, type_mod, call.session),
+        (None, _) => forms::fit(call.ret, value, type_mod),
+    }
+}
+
+/// The type that [`Function::Json`] gives.
+pub(super) fn json_type(of: u32) -> u32 {
+    let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
+    cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })
+}
+
+fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut value = value_at(arguments, 0);
+    let cast = |base: &BaseType, text: &str| {
+        base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()
+    };
+    forms::change_each(type_at(call, 0), &mut value, &cast, json_type)?;
+    Ok(value)
+}
+
+fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut value = value_at(arguments, 0);
+    let letter = |letter: char| if letter.is_ascii() { letter } else { citext::fold_letter(letter) };
+    let fold = |_: &BaseType, text: &str| Ok(Some(Value::Text(text.chars().map(letter).collect())));
+    forms::change_each(type_at(call, 0), &mut value, &fold, key_type)?;
+    Ok(value)
+}
+
+fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let is_equal = !arguments.iter().any(Value::is_null) && order(call, arguments, (0, 1))?.is_eq();
+    Ok(if is_equal { Value::Null } else { value_at(arguments, 0) })
+}
+
+fn extreme(call: &Call<'_>, arguments: &[Value], wanted: Ordering) -> Result<Value> {
+    let mut places = (0..arguments.len()).filter(|at| !arguments[*at].is_null());
+    let Some(mut best) = places.next() else { return Ok(Value::Null) };
+    for at in places {
+        if order(call, arguments, (at, best))? == wanted {
+            best = at;
+        }
+    }
+    Ok(value_at(arguments, best))
+}
+
+fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (Value::Array(mut array), Value::Array(keys)) = (value_at(arguments, 0), key(call, arguments, 0)?) else {
+        return Ok(Value::Null);
+    };
+    let (sought, of) = (key(call, arguments, 1)?, key_type(type_at(call, 1)));
+    let new = arguments.get(2).map(|new| Some(new.clone()).filter(|new| !new.is_null()));
+    for (old, key) in std::mem::take(&mut array.values).into_iter().zip(keys.values) {
+        let is_sought = match key {
+            Some(key) => !sought.is_null() && rupg_func::compare(of, &key, of, &sought)?.is_eq(),
+            None => sought.is_null(),
+        };
+        array.values.extend(if is_sought { new.clone() } else { Some(old) });
+    }
+    match array.dims.as_mut_slice() {
+        [_, _, ..] if new.is_none() => return Err(not_yet("array_remove of an array with several dimensions")),
+        [_] if array.values.is_empty() => *array = Array::empty(),
+        [only] => only.len = array.values.len().try_into().unwrap_or_default(),
+        _ => {}
+    }
+    Ok(Value::Array(array))
+}

@@ -1,0 +1,31 @@
+//! `btree_gist`: the distance operator `<->` of plain types, and operator classes for gist indexes, which stand in the catalog only.
+
+use rupg_common::Result;
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_types::Value;
+
+use super::{Extension, invalid};
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "btree_gist",
+    version: "1.7",
+    comment: "support for indexing common datatypes in GiST",
+    script: include_str!("btree_gist.sql"),
+    functions: &[("scalar_distance", distance)],
+    ..Extension::EMPTY
+};
+
+/// The greater value minus the smaller one.
+fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ([left, right], [of, _]) = (arguments, call.args) else { return Err(invalid("a distance needs two values")) };
+    if let (Value::Oid(left), Value::Oid(right)) = (left, right) {
+        return Ok(Value::Oid(left.abs_diff(*right)));
+    }
+    let minus = builtin::operators_named("-").find(|row| row.left == *of && row.right == *of);
+    let minus = minus.and_then(|row| rupg_func::kernel(row.code)).ok_or_else(|| invalid("the type has no distance"))?;
+    match rupg_func::compare(*of, left, *of, right)?.is_lt() {
+        true => minus(call, &[right.clone(), left.clone()]),
+        false => minus(call, arguments),
+    }
+}

@@ -1,0 +1,125 @@
+//! `citext`: a text that is compared in lower case. Comparisons, LIKE and `~` come with the base type.
+
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{Extension, array, base_type::BaseType, invalid, number, text};
+use crate::parsed::not_yet;
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "citext",
+    version: "1.6",
+    comment: "data type for case-insensitive character strings",
+    script: include_str!("citext.sql"),
+    types: &[BaseType {
+        name: "citext",
+        is_text: true,
+        input: |text| Ok(text.to_owned()),
+        receive: |bytes| Ok(bytes.text()?.to_owned()),
+        send: |text| Ok(text.into()),
+        sort_key: |text| Ok(fold(text)),
+        canonical: |text| Ok(fold(text)),
+        modifier: None,
+        casts_from: &[],
+        casts_to: &[],
+    }],
+    functions: &[
+        ("citext_smaller", |_, arguments| Ok(first_if(arguments, String::lt))),
+        ("citext_larger", |_, arguments| Ok(first_if(arguments, String::gt))),
+        ("citext_strpos", |_, arguments| {
+            let [whole, part] = [0, 1].map(|at| fold(text(arguments, at)));
+            Ok(Value::Int4(whole.find(&part).map_or(0, |at| whole[..at].chars().count() as i32 + 1)))
+        }),
+        ("citext_replace", replace),
+        ("citext_split_part", split_part),
+        ("citext_translate", translate),
+        ("citext_regexp_match", |call, arguments| regexp("regexp_match", 2, call, arguments)),
+        ("citext_regexp_matches", |call, arguments| regexp("regexp_matches", 2, call, arguments)),
+        ("citext_regexp_replace", |call, arguments| regexp("regexp_replace", 3, call, arguments)),
+        ("citext_regexp_split", |call, arguments| regexp("regexp_split_to_array", 2, call, arguments)),
+    ],
+    ..Extension::EMPTY
+};
+
+/// A letter in lower case, as the locale C.UTF-8 has it: always one letter, whatever stands around it.
+pub(super) fn fold_letter(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+fn fold(text: &str) -> String {
+    text.chars().map(fold_letter).collect()
+}
+
+/// The first argument when the two are in this relation, otherwise the second.
+fn first_if(arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
+    let [first, second] = [0, 1].map(|at| text(arguments, at));
+    Value::text(if holds(&fold(first), &fold(second)) { first } else { second })
+}
+
+/// Calls the built-in function of this name that takes so many texts. A set comes as an array.
+fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
+    let types = vec![oid::TEXT; texts.len()];
+    let missing = || Error::internal(format!("the function {name} has no body"));
+    let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
+    let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
+    let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
+    match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
+        Some(rows) => Ok(array(rows(&call, &arguments)?.into_iter().flatten())),
+        None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),
+    }
+}
+
+/// A function of regular expressions that ignores case, unless the argument at `flags_at` has the flag `c`.
+fn regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut flags = text(arguments, flags_at).to_owned();
+    if !flags.contains('c') {
+        if text(arguments, 1).chars().any(|letter| cases(letter).is_some()) {
+            return Err(not_yet(&format!("{name} of citext with letters beyond ASCII in the pattern")));
+        }
+        flags.push('i');
+    }
+    let texts: Vec<&str> = (0..flags_at).map(|at| text(arguments, at)).chain([flags.as_str()]).collect();
+    built_in(name, call, &texts)
+}
+
+fn upper_letter(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
+}
+
+/// Both cases of a letter beyond ASCII. The engine's regular expressions know the cases of ASCII alone.
+fn cases(letter: char) -> Option<(char, char)> {
+    Some((fold_letter(letter), upper_letter(letter))).filter(|(lower, upper)| !letter.is_ascii() && lower != upper)
+}
+
+/// A regular expression that matches exactly this text, in any case with the flag `i`.
+fn literal(text: &str) -> String {
+    let letter = |letter: char| match cases(letter) {
+        Some((lower, upper)) => format!("[{lower}{upper}]"),
+        None if letter.is_ascii_punctuation() => format!("\\{letter}"),
+        None => letter.to_string(),
+    };
+    text.chars().map(letter).collect()
+}
+
+fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    built_in("regexp_replace", call, &[text(arguments, 0), &literal(text(arguments, 1)), text(arguments, 2), "gi"])
+}
+
+/// Unlike the function for `text`, this one gives NULL for a part that is not there.
+fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let parts = built_in("regexp_split_to_array", call, &[text(arguments, 0), &literal(text(arguments, 1)), "i"])?;
+    let Value::Array(parts) = parts else { return Err(invalid("the text has no parts")) };
+    let at = usize::try_from(number(arguments, 2).saturating_sub(1)).ok();
+    Ok(at.and_then(|at| parts.values.into_iter().nth(at)).flatten().unwrap_or(Value::Null))
+}
+
+/// Translates the letters in lower case first, then those in upper case.
+fn translate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [whole, from, to] = [0, 1, 2].map(|at| text(arguments, at));
+    let half = built_in("translate", call, &[whole, &fold(from), to])?;
+    let upper: String = from.chars().map(upper_letter).collect();
+    built_in("translate", call, &[half.as_str().unwrap_or_default(), &upper, to])
+}

@@ -1,0 +1,350 @@
+//! `hstore`: a set of text keys, each with a text or NULL.
+
+use std::{collections::BTreeMap, iter::Peekable, str::Chars};
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Array, ArrayDim, Record, Recv, Value, oid};
+
+use super::{
+    Extension, array,
+    base_type::{BaseType, forms},
+    text,
+};
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "hstore",
+    version: "1.8",
+    comment: "data type for storing sets of (key, value) pairs",
+    script: include_str!("hstore.sql"),
+    types: &[BaseType {
+        name: "hstore",
+        is_text: false,
+        input: |text| Ok(Pairs::parse(text)?.output()),
+        receive,
+        send,
+        sort_key,
+        canonical: |text| Ok(text.to_owned()),
+        modifier: None,
+        casts_from: &[(oid::TEXT_ARRAY, |value| from_array(std::slice::from_ref(value)))],
+        casts_to: &[
+            (oid::JSON, |value| json(std::slice::from_ref(value), oid::JSON, false)),
+            (oid::JSONB, |value| json(std::slice::from_ref(value), oid::JSONB, false)),
+        ],
+    }],
+    functions: &[
+        ("hstore_fetch", |_, given| Ok(nullable(pairs(given, 0)?.get(text(given, 1)).flatten()))),
+        ("hstore_fetch_many", fetch_many),
+        ("hstore_exists", |_, given| Ok(Value::Bool(pairs(given, 0)?.get(text(given, 1)).is_some()))),
+        ("hstore_defined", |_, given| Ok(Value::Bool(pairs(given, 0)?.get(text(given, 1)).flatten().is_some()))),
+        ("hstore_exists_any", |_, given| Ok(Value::Bool(presence(given)?.contains(&true)))),
+        ("hstore_exists_all", |_, given| Ok(Value::Bool(!presence(given)?.contains(&false)))),
+        ("hstore_slice", |_, given| kept(given, |key, _| texts(given, 1).any(|named| named == Some(key)))),
+        ("hstore_delete", |_, given| kept(given, |key, _| key != text(given, 1))),
+        ("hstore_delete_keys", |_, given| kept(given, |key, _| texts(given, 1).all(|named| named != Some(key)))),
+        ("hstore_delete_pairs", |_, given| {
+            let gone = pairs(given, 1)?;
+            kept(given, |key, value| gone.get(key) != Some(value))
+        }),
+        ("hstore_concat", |_, given| Ok(Pairs::of(pairs(given, 1)?.iter().chain(pairs(given, 0)?.iter())).value())),
+        ("hstore_contains", |_, given| Ok(Value::Bool(pairs(given, 0)?.contains(&pairs(given, 1)?)))),
+        ("hstore_contained", |_, given| Ok(Value::Bool(pairs(given, 1)?.contains(&pairs(given, 0)?)))),
+        ("hstore_from_text", |_, given| {
+            let [key, value] = [0, 1].map(|at| given.get(at).and_then(Value::as_str));
+            Ok(key.map_or(Value::Null, |key| Pairs::of([(key, value)]).value()))
+        }),
+        ("hstore_from_array", |_, given| from_array(given)),
+        ("hstore_from_arrays", from_arrays),
+        ("hstore_from_record", from_record),
+        ("hstore_populate_record", populate_record),
+        ("hstore_json", |call, given| json(given, call.ret, false)),
+        ("hstore_json_loose", |call, given| json(given, call.ret, true)),
+        ("hstore_to_array", |_, given| flattened(given, false)),
+        ("hstore_to_matrix", |_, given| flattened(given, true)),
+        ("hstore_keys", |_, given| Ok(array(pairs(given, 0)?.iter().map(|(key, _)| Value::text(key))))),
+        ("hstore_values", |_, given| Ok(array(pairs(given, 0)?.iter().map(|(_, value)| nullable(value))))),
+        ("hstore_each", |_, given| {
+            let row = |values| Value::Record(Box::new(Record::new(vec![oid::TEXT; 2], values)));
+            Ok(array(pairs(given, 0)?.iter().map(|(key, value)| row(vec![Value::text(key), nullable(value)]))))
+        }),
+    ],
+    ..Extension::EMPTY
+};
+
+/// The pairs in PostgreSQL's order: by the length of the key, then by its bytes.
+#[derive(Default)]
+struct Pairs(BTreeMap<(usize, String), Option<String>>);
+
+impl Pairs {
+    fn of<'a>(all: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Self {
+        let mut pairs = Pairs::default();
+        all.into_iter().for_each(|(key, value)| pairs.add(key.to_owned(), value.map(str::to_owned)));
+        pairs
+    }
+
+    /// Adds a pair, unless the key is there already.
+    fn add(&mut self, key: String, value: Option<String>) {
+        self.0.entry((key.len(), key)).or_insert(value);
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.0.iter().map(|((_, key), value)| (key.as_str(), value.as_deref()))
+    }
+
+    fn get(&self, key: &str) -> Option<Option<&str>> {
+        self.0.get(&(key.len(), key.to_owned())).map(Option::as_deref)
+    }
+
+    fn contains(&self, other: &Pairs) -> bool {
+        other.iter().all(|(key, value)| self.get(key) == Some(value))
+    }
+
+    fn output(&self) -> String {
+        let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let pair = |(key, value): (&str, Option<&str>)| {
+            format!("{}=>{}", quoted(key), value.map_or_else(|| "NULL".to_owned(), quoted))
+        };
+        self.iter().map(pair).collect::<Vec<_>>().join(", ")
+    }
+
+    fn value(&self) -> Value {
+        Value::Text(self.output())
+    }
+
+    /// Reads `key => value, …`. 42601.
+    fn parse(text: &str) -> Result<Self> {
+        let (mut reader, mut pairs) = (Reader { rest: text.chars().peekable(), length: text.len() }, Pairs::default());
+        while let Some(first) = reader.skip_blanks() {
+            if first == '=' {
+                return Err(reader.unexpected());
+            }
+            let key = reader.word('=')?;
+            reader.skip_blanks();
+            reader.take('=')?;
+            reader.take('>')?;
+            let is_quoted = reader.skip_blanks() == Some('"');
+            pairs.add(key, Some(reader.word(',')?).filter(|value| is_quoted || !value.eq_ignore_ascii_case("null")));
+            if reader.skip_blanks().is_some() {
+                reader.take(',')?;
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+struct Reader<'a> {
+    rest: Peekable<Chars<'a>>,
+    /// Bytes of the whole text.
+    length: usize,
+}
+
+impl Reader<'_> {
+    /// Skips blanks and shows the next character.
+    fn skip_blanks(&mut self) -> Option<char> {
+        while self.rest.next_if(char::is_ascii_whitespace).is_some() {}
+        self.rest.peek().copied()
+    }
+
+    /// PostgreSQL 15 gives XX000 with these messages. FlareDB keeps that code for its own faults, and gives 42601 as PostgreSQL 16 does.
+    fn unexpected(&mut self) -> Error {
+        let at = self.length - self.rest.clone().map(char::len_utf8).sum::<usize>();
+        let near = self.rest.peek().map(|next| format!("Syntax error near \"{next}\" at position {at}"));
+        Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "Unexpected end of string".to_owned()))
+    }
+
+    fn take(&mut self, wanted: char) -> Result<()> {
+        self.rest.next_if_eq(&wanted).map(drop).ok_or_else(|| self.unexpected())
+    }
+
+    /// A text in quotes, or at least one character up to a blank or `end`.
+    fn word(&mut self, end: char) -> Result<String> {
+        let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
+        loop {
+            let ends = self.rest.peek().is_none_or(|next| *next == end || next.is_ascii_whitespace());
+            if ends && !is_quoted && !word.is_empty() {
+                return Ok(word);
+            }
+            let letter = match self.rest.next() {
+                Some('"') if is_quoted => return Ok(word),
+                Some('\\') => self.rest.next(),
+                other => other,
+            };
+            word.push(letter.ok_or_else(|| self.unexpected())?);
+        }
+    }
+}
+
+fn null_key() -> Error {
+    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key")
+}
+
+/// The binary form is the number of pairs, then each key and value behind its length. NULL has the length -1.
+fn receive(bytes: &mut Recv<'_>) -> Result<String> {
+    let (count, mut pairs) = (bytes.u32()?, Pairs::default());
+    let mut next = || -> Result<Option<String>> {
+        let Ok(length) = usize::try_from(bytes.i32()?) else { return Ok(None) };
+        Ok(Some(Recv::new(bytes.bytes(length)?).text()?.to_owned()))
+    };
+    for _ in 0..count {
+        pairs.add(next()?.ok_or_else(null_key)?, next()?);
+    }
+    Ok(pairs.output())
+}
+
+fn send(text: &str) -> Result<Vec<u8>> {
+    let pairs = Pairs::parse(text)?;
+    let mut out = (pairs.0.len() as u32).to_be_bytes().to_vec();
+    for part in pairs.iter().flat_map(|(key, value)| [Some(key), value]) {
+        out.extend(part.map_or(-1, |part| part.len() as i32).to_be_bytes());
+        out.extend(part.unwrap_or_default().bytes());
+    }
+    Ok(out)
+}
+
+/// PostgreSQL orders by all keys and values as one text, then by the number of pairs, then by the length of each part.
+fn sort_key(text: &str) -> Result<String> {
+    let pairs = Pairs::parse(text)?;
+    let parts = || pairs.iter().flat_map(|(key, value)| [Some(key), value]);
+    let mut key = format!("{}\0{:08x}", parts().flatten().collect::<String>(), pairs.0.len());
+    key.extend(parts().map(|part| format!("{:08x}{}", part.map_or(0, str::len), u8::from(part.is_none()))));
+    Ok(key)
+}
+
+fn pairs(arguments: &[Value], at: usize) -> Result<Pairs> {
+    Pairs::parse(text(arguments, at))
+}
+
+fn nullable(text: Option<&str>) -> Value {
+    text.map_or(Value::Null, Value::text)
+}
+
+fn array_at(arguments: &[Value], at: usize) -> Option<&Array<Value>> {
+    if let Some(Value::Array(array)) = arguments.get(at) { Some(array) } else { None }
+}
+
+/// The elements of an argument of type `text[]`.
+fn texts(arguments: &[Value], at: usize) -> impl Iterator<Item = Option<&str>> {
+    array_at(arguments, at).into_iter().flat_map(|array| &array.values).map(|value| value.as_ref()?.as_str())
+}
+
+/// For each key of the second argument, whether the first argument has that key.
+fn presence(arguments: &[Value]) -> Result<Vec<bool>> {
+    let pairs = pairs(arguments, 0)?;
+    Ok(texts(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())
+}
+
+fn kept(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) -> Result<Value> {
+    Ok(Pairs::of(pairs(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value))).value())
+}
+
+fn fetch_many(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let pairs = pairs(arguments, 0)?;
+    let dims = array_at(arguments, 1).map(|keys| keys.dims.clone()).unwrap_or_default();
+    let values = texts(arguments, 1).map(|key| pairs.get(key?)?.map(Value::text)).collect();
+    Ok(Value::Array(Box::new(Array { dims, values })))
+}
+
+fn flattened(arguments: &[Value], in_rows: bool) -> Result<Value> {
+    let mut all = array(pairs(arguments, 0)?.iter().flat_map(|(key, value)| [Value::text(key), nullable(value)]));
+    if let (true, Value::Array(array)) = (in_rows, &mut all)
+        && let [only] = array.dims[..]
+    {
+        array.dims = vec![ArrayDim { len: only.len / 2, ..only }, ArrayDim { len: 2, ..only }];
+    }
+    Ok(all)
+}
+
+fn bad_shape(message: &str) -> Result<Value> {
+    Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message))
+}
+
+fn zipped<'a>(all: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>) -> Result<Value> {
+    let all = all.map(|(key, value)| Ok((key.ok_or_else(null_key)?, value)));
+    Ok(Pairs::of(all.collect::<Result<Vec<_>>>()?).value())
+}
+
+fn from_array(arguments: &[Value]) -> Result<Value> {
+    match array_at(arguments, 0).map_or(&[][..], |array| &array.dims) {
+        [only] if only.len % 2 != 0 => bad_shape("array must have even number of elements"),
+        [_, columns] if columns.len != 2 => bad_shape("array must have two columns"),
+        [_, _, _, ..] => bad_shape("wrong number of array subscripts"),
+        _ => zipped(texts(arguments, 0).step_by(2).zip(texts(arguments, 0).skip(1).step_by(2))),
+    }
+}
+
+fn from_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let Some(keys) = array_at(arguments, 0) else { return Ok(Value::Null) };
+    let values = array_at(arguments, 1).unwrap_or(keys);
+    if keys.dims.len().max(values.dims.len()) > 1 {
+        return bad_shape("wrong number of array subscripts");
+    }
+    if keys.dims != values.dims {
+        return bad_shape("arrays must have same bounds");
+    }
+    zipped(texts(arguments, 0).zip(texts(arguments, 1).chain(std::iter::repeat(None))))
+}
+
+/// `loose`: `t` and `f` become booleans, and texts that are JSON numbers become numbers.
+fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
+    let quoted = |text: &str| {
+        let mut out = String::new();
+        rupg_types::json_escape(text, &mut out);
+        out
+    };
+    let is_number = |text: &str| {
+        text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte)) && rupg_types::json_in(text).is_ok()
+    };
+    let pair = |(key, value): (&str, Option<&str>)| {
+        let value = match value {
+            None => "null".to_owned(),
+            Some(truth @ ("t" | "f")) if loose => (truth == "t").to_string(),
+            Some(number) if loose && is_number(number) => number.to_owned(),
+            Some(other) => quoted(other),
+        };
+        format!("{}: {value}", quoted(key))
+    };
+    let object = format!("{{{}}}", pairs(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
+    Ok(Value::Text(if gives == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
+}
+
+/// The first argument as a row, with the name and type modifier of each field. NULL gives a row of NULLs. 42804 for what is no row.
+fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
+    let of = call.args.first().and_then(|of| builtin::type_by_oid(rupg_func::base_type(*of)));
+    let relation = of.and_then(|of| call.session.catalog()?.relation(of.relid));
+    let columns: Vec<_> = relation.iter().flat_map(|known| &known.columns).filter(|column| !column.dropped).collect();
+    let record = match (arguments.first(), relation) {
+        (Some(Value::Record(record)), _) => Record::clone(record),
+        (_, Some(_)) => Record::new(columns.iter().map(|column| column.ty).collect(), vec![Value::Null; columns.len()]),
+        _ => return Err(Error::new(SqlState::DATATYPE_MISMATCH, "first argument must be a rowtype")),
+    };
+    let field = |at: usize| match (columns.get(at), record.names.as_ref().and_then(|names| names.get(at))) {
+        (Some(column), _) => (column.name.clone(), column.typmod),
+        (None, name) => (name.cloned().unwrap_or_else(|| format!("f{}", at + 1)), -1),
+    };
+    let fields = (0..record.values.len()).map(field).collect();
+    Ok((record, fields))
+}
+
+fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
+    for ((of, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
+        let mut out = Vec::new();
+        let shown = (!value.is_null()).then(|| rupg_func::output(*of, value, call.session, &mut out)).transpose()?;
+        pairs.add(name, shown.map(|()| String::from_utf8_lossy(&out).into_owned()));
+    }
+    Ok(pairs.value())
+}
+
+fn populate_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ((mut record, fields), pairs) = (row(call, arguments)?, pairs(arguments, 1)?);
+    if arguments.iter().all(Value::is_null) {
+        return Ok(Value::Null);
+    }
+    for ((of, value), (name, type_mod)) in record.types.iter().zip(&mut record.values).zip(fields) {
+        let Some(new) = pairs.get(&name) else { continue };
+        *value = new.map_or(Ok(Value::Null), |new| forms::input(*of, new, type_mod, call.session))?;
+        call.session.input_checks(*of, value)?.map_or(Ok(()), Err)?;
+    }
+    Ok(Value::Record(Box::new(record)))
+}

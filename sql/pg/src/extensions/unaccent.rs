@@ -1,0 +1,65 @@
+//! `unaccent`: letters without their accents. The dictionary `unaccent` can be named, but text search does not use it.
+
+use rupg_common::Result;
+use rupg_func::Call;
+use rupg_types::Value;
+use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
+
+use super::{Extension, text};
+use crate::{oids::object_of, parsed::not_yet};
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "unaccent",
+    version: "1.1",
+    comment: "text search dictionary that removes accents",
+    script: include_str!("unaccent.sql"),
+    functions: &[("unaccent", |_, arguments| Ok(unaccent(text(arguments, 0)))), ("unaccent_by", by_dictionary)],
+    ..Extension::EMPTY
+};
+
+fn by_dictionary(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments.first().and_then(Value::as_oid).and_then(object_of) {
+        Some(_) => Ok(unaccent(text(arguments, 1))),
+        None => Err(not_yet("unaccent with another dictionary")),
+    }
+}
+
+fn unaccent(text: &str) -> Value {
+    let mut out = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match spelling(letter) {
+            Some(spelling) => out.push_str(spelling),
+            None if is_decomposed(letter) => {
+                let parts = std::iter::once(letter).nfkd().filter(|part| !is_combining_mark(*part));
+                out.extend(parts.map(|part| if part == '⁄' { '/' } else { part }));
+            }
+            None => out.push(letter),
+        }
+    }
+    Value::Text(out)
+}
+
+/// True where PostgreSQL's answer is Unicode's decomposition without its marks.
+fn is_decomposed(letter: char) -> bool {
+    matches!(
+        u32::from(letter),
+        // Latin letters and combining accents.
+        0xbc..=0x1e1 | 0x1e6..=0x1ed | 0x1f0..=0x1fb | 0x200..=0x233 | 0x300..=0x362 | 0x1e00..=0x1e99 | 0x1ea0..=0x1ef9
+        // Greek letters, and the Cyrillic letter io.
+        | 0x386 | 0x388..=0x3ce | 0x401 | 0x451 | 0x1f00..=0x1fbc | 0x1fc2..=0x1fcc | 0x1fd0..=0x1fdb | 0x1fe0..=0x1fec
+        | 0x1ff2..=0x1ffc
+        // Punctuation, symbols that look like letters, and numbers.
+        | 0x2024..=0x2026 | 0x203c | 0x2047..=0x2049 | 0x2100..=0x2106 | 0x2109..=0x210e | 0x2110..=0x211d | 0x2121
+        | 0x2124 | 0x2128 | 0x212c..=0x2134 | 0x2139..=0x213b | 0x2145..=0x217f | 0x2474..=0x24b5 | 0x1f100..=0x1f129
+        // Ligatures, and small and wide forms.
+        | 0xfb00..=0xfb06 | 0xfe50..=0xfe6b | 0xff01..=0xff5e
+    )
+}
+
+/// The ASCII spelling of a letter or sign that Unicode does not decompose.
+fn spelling(letter: char) -> Option<&'static str> {
+    match letter {
+        '¡'..='ʯ' | '‐'..='⁎' => deunicode::deunicode_char(letter),
+        _ => None,
+    }
+}
