@@ -99,6 +99,10 @@ pub trait Clock: MonotonicClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// Milliseconds since the Unix epoch by this node's wall clock. For PD's physical part and for people; never for order.
     fn wall_ms(&self) -> u64;
+    /// The same in microseconds, for SQL's `now()`. A clock without that precision gives whole milliseconds.
+    fn wall_us(&self) -> u64 {
+        self.wall_ms() * 1000
+    }
 }
 
 /// Starts background work of this node; dropped when the node stops or crashes.

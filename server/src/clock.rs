@@ -28,9 +28,12 @@ impl kv::Clock for SystemClock {
         tokio::time::sleep(duration).boxed()
     }
     fn wall_ms(&self) -> u64 {
+        self.wall_us() / 1000
+    }
+    fn wall_us(&self) -> u64 {
         #[allow(clippy::disallowed_methods)] // This is what the rule points to.
         let now = SystemTime::now();
-        now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_millis() as u64)
+        now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64)
     }
 }
 

@@ -73,7 +73,7 @@ impl Gateway {
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());
-        let started_us = config.clock.wall_ms() * 1000;
+        let started_us = config.clock.wall_us();
         Arc::new(Gateway {
             config,
             catalog: OnceLock::new(),
@@ -188,7 +188,7 @@ impl Gateway {
 
     /// Microseconds since 1970 UTC, for people.
     pub(crate) fn now_us(&self) -> u64 {
-        self.config.clock.wall_ms() * 1000
+        self.config.clock.wall_us()
     }
 
     /// How often a statement was planned; stays flat while known statements run.

@@ -247,12 +247,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Sends what the session makes of a query or portal.
-    async fn steps(&mut self, formats: &[Format]) -> Result<(), Fault> {
+    async fn steps(&mut self, mut formats: &[Format]) -> Result<(), Fault> {
         while let Some(step) = self.session.next().await? {
             self.notices();
             let mut say = self.wire.say();
             match step {
-                Step::Fields(fields) => say.row_description(&fields),
+                Step::Fields(fields) => {
+                    // In a Query message all columns have one format, which is binary for a BINARY cursor.
+                    let is_binary = fields.first().is_some_and(|field| field.format == Format::Binary);
+                    formats = if is_binary { &[Format::Binary] } else { &[] };
+                    say.row_description(&fields);
+                }
                 Step::Rows(batch) => {
                     for row in 0..batch.len() {
                         self.wire.say().data_row(|out| batch.encode_row(row, formats, out))?;

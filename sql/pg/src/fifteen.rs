@@ -252,3 +252,29 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let rounded: BigInt = (above + &below) / (below * 2);
     decimal(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
 }
+
+/// Makes `regr_r2(y, x)` into `greatest(regr_r2(y, x), corr(y, x) * 0)`. The engine's `regr_r2` gives 1 where PostgreSQL gives NaN.
+pub(crate) fn keep_nan(expr: &mut rupg_analyze::Expr) {
+    use rupg_analyze::{Expr, ExprKind, Func, FuncForm};
+    // These are values of `pg_proc.oid`.
+    const REGR_R2: u32 = 2824;
+    const CORR: u32 = 2829;
+    const MULTIPLY: u32 = 216;
+    const LESS: u32 = 295;
+    expr.each_mut(0, &mut |expr, _| {
+        let correlation = match &expr.kind {
+            ExprKind::Agg(call) if call.oid == REGR_R2 => {
+                ExprKind::Agg(Box::new(rupg_analyze::Aggref { oid: CORR, ..(**call).clone() }))
+            }
+            ExprKind::Window(call) if call.oid == REGR_R2 => {
+                ExprKind::Window(Box::new(rupg_analyze::WindowFunc { oid: CORR, ..(**call).clone() }))
+            }
+            _ => return false,
+        };
+        let args = [correlation, ExprKind::Const(Value::Float8(0.0))].map(|kind| Expr::new(kind, expr.ty)).to_vec();
+        let product = Func { oid: MULTIPLY, args, form: FuncForm::Call, variadic: false, retset: false };
+        let args = vec![expr.clone(), Expr::new(ExprKind::Func(product), expr.ty)];
+        expr.kind = ExprKind::MinMax { greatest: true, less: LESS, args };
+        true
+    });
+}

@@ -191,6 +191,7 @@ pub(crate) fn register() {
 pub(crate) fn put_in(query: &mut Query) {
     json_rows::put_in(query);
     query.each_expr_mut(0, &mut |expr, _| {
+        fifteen::keep_nan(expr);
         expr.each_mut(0, &mut |expr, _| {
             // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');

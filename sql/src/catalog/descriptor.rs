@@ -224,6 +224,11 @@ pub struct IndexColumn {
 }
 
 impl TableDescriptor {
+    /// The type names of the columns whose values are names of objects: `regclass` and its kin.
+    pub fn named_types(&self) -> impl Iterator<Item = &str> {
+        let types = self.columns.iter().map(|column| column.column_type.pg_type);
+        types.filter(|pg_type| pg_type.is_named()).map(|pg_type| -> &str { pg_type.sql_name() })
+    }
     /// Version 1 of a table in `public` that is stored under its id: these columns, of which those at the positions `key` are its
     /// key, without constraints and indexes.
     pub fn new(id: u32, name: impl Into<String>, columns: Vec<ColumnDescriptor>, key: Vec<usize>) -> TableDescriptor {

@@ -1,5 +1,7 @@
 //! Chunks to rows of a table. PURE.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
@@ -13,7 +15,7 @@ use crate::{
         CopyStatement,
         copy::{Header, Kind, Layout},
     },
-    types::{ColumnType, Datum, FormatSettings, binary, text},
+    types::{ColumnType, Datum, FormatSettings, binary, text, values},
 };
 
 /// Most characters of a line or value that an error shows, as in PostgreSQL.
@@ -48,6 +50,8 @@ pub struct Input {
     header: Header,
     /// Of the row that is read: their room is used again.
     fields: Vec<Option<Bytes>>,
+    /// What the names in columns of `regclass` and its kin mean.
+    pub names: Option<(Arc<pg::Names>, pg::Facts)>,
 }
 
 #[derive(Debug)]
@@ -100,6 +104,7 @@ impl Input {
             line: 0,
             text: Bytes::new(),
             fields: Vec::new(),
+            names: None,
         })
     }
 
@@ -281,7 +286,13 @@ impl Input {
                 error.with_place(format!("{}, column {name}", self.place()))
             });
         }
-        text::parse(field, column.column_type, &self.settings).map_err(|error| {
+        let of = column.column_type;
+        let parsed = match self.names.as_ref().filter(|_| of.pg_type.is_named()) {
+            Some((names, facts)) => text::checked_text(field)
+                .and_then(|name| values::datum(names.input(of.pg_type.oid(), name.as_str(), facts)?, of)),
+            None => text::parse(field, of, &self.settings),
+        };
+        parsed.map_err(|error| {
             // Bytes that are no text belong to no column yet.
             if error.sqlstate == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
                 return self.placed(error);

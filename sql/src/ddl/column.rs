@@ -224,21 +224,14 @@ fn serial(definition: &ColumnDef) -> Option<PgType> {
     }
 }
 
-/// 0A000 and 42P16 for a type that columns cannot have.
+/// 42P16 for a type that columns cannot have.
 pub fn storable(column_type: ColumnType) -> SqlResult<()> {
     let row: &TypeRow = column_type.pg_type.row();
-    match row.pg_type {
-        _ if matches!(row.category, 'P' | 'X') => Err(SqlError::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            format!("a column cannot have pseudo-type {}", row.name),
-        )),
-        // Their values are names of objects.
-        PgType::Regclass | PgType::Regtype => Err(SqlError::unsupported(format!("a column of type {}", row.name))),
-        PgType::Other(_) if row.name.starts_with("reg") => {
-            Err(SqlError::unsupported(format!("a column of type {}", row.name)))
-        }
-        _ => Ok(()),
+    if matches!(row.category, 'P' | 'X') {
+        let message = format!("a column cannot have pseudo-type {}", row.name);
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+    Ok(())
 }
 
 /// 42704 for a column whose type has no order.

@@ -113,7 +113,8 @@ impl<'a> Compiler<'a> {
     fn operand(&mut self, expr: &Expr) -> Compiled {
         let typed = self.expr(expr)?;
         let is_opaque = matches!(typed.scalar, Scalar::Column(_) | Scalar::Literal(Datum::Other(_)));
-        match typed.column_type.pg_type.is_known() && !(is_opaque && typed.column_type.is_opaque()) {
+        let pg_type = typed.column_type.pg_type;
+        match pg_type.is_known() && !pg_type.is_named() && !(is_opaque && typed.column_type.is_opaque()) {
             true => Ok(typed),
             false => Err(Refusal::Unknown),
         }
@@ -173,7 +174,7 @@ impl<'a> Compiler<'a> {
     /// The assignment's cast of an expression that is compiled already.
     pub fn assign(&mut self, input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
         let from = input.column_type.pg_type;
-        if from != to.pg_type && (!from.is_known() || !to.pg_type.is_known()) {
+        if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
             return Err(Refusal::Unknown);
         }
         if !cast::assignable(from, to.pg_type) {
@@ -184,6 +185,10 @@ impl<'a> Compiler<'a> {
 
     /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
     fn expected(&mut self, expr: &Expr, to: PgType) -> Compiled {
+        // Only the row engine knows the names of objects.
+        if to.is_named() {
+            return Err(Refusal::Unknown);
+        }
         let input = self.expr(expr)?;
         Ok(self.adopt(input, to)?)
     }

@@ -186,7 +186,7 @@ impl<'a> Wanted<'a> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
         }
-        self.texts.extend(table.expressions().map(str::to_owned));
+        self.texts.extend(table.expressions().chain(table.named_types()).map(str::to_owned));
     }
 
     fn by_id(&mut self, id: u32) {

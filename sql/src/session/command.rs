@@ -352,7 +352,7 @@ impl Session {
         }
         let mut compiler = Compiler::new(ParamTypes::default());
         let mut params = Vec::with_capacity(parameters.len());
-        let now_us = self.gateway.config().clock.wall_ms() as i64 * 1000;
+        let now_us = self.gateway.config().clock.wall_us() as i64;
         let env = crate::eval::Env { row: &[], params: &[], now_us, settings: &self.settings.format };
         for (argument, pg_type) in parameters.iter().zip(types) {
             let scalar =

@@ -304,13 +304,17 @@ impl Session {
             // COPY leaves rules aside, and INSERT does not.
             return Err(SqlError::unsupported("this form of COPY FROM into a table with rules"));
         }
-        let (input, sink) = if inserts {
+        let (mut input, sink) = if inserts {
             let input = Input::of_values(&table, copy, &self.settings.format)?;
             (input, Sink::Insert(Box::new(Inserts::new(&table, copy)?)))
         } else {
             let input = Input::new(target.clone(), copy, &self.settings.format, now_us)?;
             (input, self.sink(&target).await?)
         };
+        let named = table.named_types().collect::<Vec<_>>().join(" ");
+        if !named.is_empty() {
+            input.names = Some((crate::row_engine::names::of(&named, &snapshot)?, self.facts()));
+        }
         let sequence = |at: &usize| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;

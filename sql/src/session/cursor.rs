@@ -21,7 +21,7 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, folded},
     statement::{Command, DeclareStatement},
-    types::{Datum, PgType},
+    types::{Datum, Format, PgType},
 };
 
 /// A statement's query runs inside of another statement: a type that does not hold itself.
@@ -54,6 +54,7 @@ impl Session {
             let prepared = Prepared { named: Some(self.named_now(text, true)), ..prepared };
             let mut portal = Portal::new(Arc::new(prepared), params);
             portal.rows = Some(Box::new(CursorRows::new(cursor.scroll)));
+            portal.binary = cursor.binary;
             portal.hold = if cursor.hold { Hold::Wanted } else { Hold::No };
             // Rows that it locks are read when they are fetched.
             if !portal.plan.locks_rows() {
@@ -66,6 +67,12 @@ impl Session {
             self.portals.insert(cursor.name.clone(), portal);
             Ok(Running::done("DECLARE CURSOR"))
         })
+    }
+
+    /// The result formats of a statement in a Query message: binary for FETCH from a BINARY cursor. Bind says formats of its own.
+    pub(super) fn simple_formats(&self, command: &Command) -> Vec<Format> {
+        let Command::Fetch(fetch) = command else { return Vec::new() };
+        Vec::from_iter(self.portals.get(&fetch.name).filter(|cursor| cursor.binary).map(|_| Format::Binary))
     }
 
     /// The columns that FETCH and EXECUTE give; `None` for any other statement.

@@ -182,7 +182,7 @@ impl Session {
 
     /// A value of `regclass` or its kin from an object's name.
     fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
-        let names = names::of(pg_type.row().name, &self.snapshot())?;
+        let names = names::of(pg_type.sql_name(), &self.snapshot())?;
         values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
     }
 

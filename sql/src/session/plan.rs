@@ -360,7 +360,9 @@ impl StatementPlanner {
         Ok(match compile::compile(&statement, catalog, types) {
             Ok(compiled) if compiled.params.len() == types.len() => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
-                Some(plan).filter(|plan| !fires(plan, catalog) && check_materialized(plan, catalog).is_ok())
+                Some(plan).filter(|plan| {
+                    !fires(plan, catalog) && !shows_names(plan) && check_materialized(plan, catalog).is_ok()
+                })
             }
             // Errors are reported with the statement as it was written.
             _ => None,
@@ -449,7 +451,8 @@ impl StatementPlanner {
             Ok(compiled) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
-                return if fires(&plan, catalog) { self.rows(sql, catalog, said, None) } else { Ok(plan) };
+                let needs_rows = fires(&plan, catalog) || shows_names(&plan);
+                return if needs_rows { self.rows(sql, catalog, said, None) } else { Ok(plan) };
             }
             Err(Refusal::Error(error)) => return self.rows(sql, catalog, said, Some(error)),
             Err(Refusal::Unknown) => {}
@@ -582,4 +585,9 @@ fn may_be_unknown(error: &SqlError) -> bool {
 /// 0A000 for a statement nobody runs.
 pub fn unsupported(statement: &Statement) -> SqlError {
     SqlError::unsupported(crate::statement::parse::shown(statement))
+}
+
+/// True when the result has a column of `regclass` or its kin. Only the row engine knows the names of objects.
+fn shows_names(plan: &StatementPlan) -> bool {
+    plan.fields.iter().flat_map(|fields| fields.iter()).any(|field| field.column_type.pg_type.is_named())
 }

@@ -43,6 +43,8 @@ pub(super) struct Portal {
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
+    /// DECLARE has said BINARY.
+    pub binary: bool,
     pub progress: Progress,
     /// What FETCH has read.
     pub rows: Option<Box<CursorRows>>,
@@ -77,6 +79,7 @@ impl Portal {
             prepared,
             params,
             formats: Vec::new(),
+            binary: false,
             progress: Progress::New,
             rows: None,
             hold: Hold::No,

@@ -115,7 +115,7 @@ impl Session {
     }
 
     fn env_and<T>(&self, with: impl FnOnce(&Env<'_>) -> T) -> T {
-        let now_us = self.gateway.config().clock.wall_ms() as i64 * 1000;
+        let now_us = self.gateway.config().clock.wall_us() as i64;
         with(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })
     }
 

@@ -205,7 +205,8 @@ impl Session {
                 return Err(error.shifted(before));
             }
         };
-        queue.running = Some(Portal::new(prepared, Vec::new()));
+        let formats = self.simple_formats(&prepared.command);
+        queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)
     }
 

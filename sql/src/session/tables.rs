@@ -148,7 +148,7 @@ impl Session {
                 ("name", text(name)),
                 ("statement", text(&named.statement)),
                 ("is_holdable", truth(cursor.hold != Hold::No)),
-                ("is_binary", truth(false)),
+                ("is_binary", truth(cursor.binary)),
                 ("is_scrollable", truth(cursor.rows.as_ref().is_some_and(|rows| rows.is_scrollable()))),
                 ("creation_time", Datum::TimestampTz(named.at_us as i64)),
             ]);

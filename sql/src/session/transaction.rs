@@ -160,7 +160,7 @@ impl Session {
                 explicit,
                 txn: None,
                 unread: false,
-                now_us: self.gateway.config().clock.wall_ms() as i64 * 1000,
+                now_us: self.gateway.config().clock.wall_us() as i64,
                 pending: None,
                 moves: Vec::new(),
                 read_only: self.settings.is_on("default_transaction_read_only"),

@@ -15,9 +15,6 @@ pub struct DeclareStatement {
 /// Parses a DECLARE.
 pub fn declare(sql: &str) -> SqlResult<DeclareStatement> {
     let cursor = pg::Declare::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    if cursor.binary {
-        return Err(SqlError::unsupported("a cursor BINARY"));
-    }
     let query = parse_one(&cursor.query).map_err(|error| error.shifted(cursor.query_at as u32))?;
     match query {
         Command::Sql(_) | Command::Rows => Ok(DeclareStatement { cursor, query }),

@@ -330,10 +330,11 @@ impl PgType {
     pub fn is_oid(self) -> bool {
         matches!(self, PgType::Oid | PgType::Regclass | PgType::Regtype)
     }
-    /// Values are oids that are shown as the names of objects: regclass and its kin.
+    /// Values are oids that are shown as the names of objects: regclass and its kin, and their arrays.
     pub fn is_named(self) -> bool {
         match self {
-            PgType::Regclass | PgType::Regtype => true,
+            PgType::Regclass | PgType::Regtype | PgType::RegclassArray | PgType::RegtypeArray => true,
+            PgType::Other(1008 | 2207..=2209 | 3735 | 3770 | 4090 | 4097 | 4192) => true,
             PgType::Other(oid) => matches!(oid, 24 | 2202..=2204 | 3734 | 3769 | 4089 | 4096 | 4191),
             _ => false,
         }
