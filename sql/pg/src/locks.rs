@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use rupg_analyze::{Column, Expr, ExprKind, Query, RowMark, Target, Var};
+use rupg_analyze::{Expr, ExprKind, Query, RowMark, Target, Var};
 use rupg_common::{Error, Result};
 use rupg_types::oid;
 
@@ -14,7 +14,7 @@ use crate::{
     host::Run,
     parsed::not_yet,
     statement::{Statement, Tables},
-    tree::{Strength, strength},
+    tree::{self, Strength, strength},
     walk::visit,
 };
 
@@ -44,58 +44,38 @@ impl Statement {
 
     /// The rows that its locking clauses pick among these. 0A000 for one in a query that cannot run by itself.
     pub fn marked(&self, run: &Run, tables: &Tables) -> Result<Vec<Marked>> {
-        let (mut locking, mut lifted) = (Vec::new(), Vec::new());
+        let (mut locking, mut waiting) = (Vec::new(), 0);
         visit(&self.query, &mut |query| {
-            for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| relation.lateral) {
-                let inner = relation.subquery.as_deref().filter(|inner| locks_alone(inner) == Some(false));
-                if let Some(inner) = inner.filter(|_| query.row_marks.is_empty()) {
-                    lifted.push(std::ptr::from_ref(inner));
-                    locking.push((query.clone(), Some(at)));
-                }
-            }
-            if !query.row_marks.is_empty() && !lifted.contains(&std::ptr::from_ref(query)) {
-                locking.push((query.clone(), None));
+            waiting += usize::from(!query.row_marks.is_empty());
+            let paths = paths(query);
+            if !paths.is_empty() && !reads_around(query) {
+                locking.extend(paths.into_iter().map(|path| (query.clone(), path)));
             }
         });
+        if locking.len() < waiting {
+            return Err(not_yet("a row lock in a subquery that reads what is around it"));
+        }
         let mut all = Vec::new();
-        for (query, lateral) in locking {
-            self.picked(query, lateral, (run, tables), &mut all)?;
+        for (query, path) in locking {
+            self.picked(query, &path, (run, tables), &mut all)?;
         }
         Ok(all)
     }
 
-    /// `lateral`: the relation whose subquery locks rows. It reads what stands around it, so both run together.
+    /// `path` leads through FROM to the subquery that locks rows. That subquery reads what stands around it, so all run together.
     fn picked(
         &self,
         mut query: Query,
-        lateral: Option<usize>,
+        path: &[usize],
         (run, tables): (&Run, &Tables),
         all: &mut Vec<Marked>,
     ) -> Result<()> {
-        if reads_around(&query) {
-            return Err(not_yet("a row lock in a subquery that reads what is around it"));
+        if !path.is_empty() && merges_rows(&query) && query.set_op.is_none() {
+            // Every row that goes into a group is locked.
+            let Query { relations, from, filter, ctes, params, .. } = query;
+            query = Query { relations, from, filter, ctes, params, ..Query::default() };
         }
-        let marks = match lateral {
-            None => add_places(&mut query),
-            Some(at) => {
-                let relation = &mut query.relations[at];
-                let inner = relation.subquery.as_mut().ok_or_else(|| Error::internal("no subquery"))?;
-                let marks = add_places(inner);
-                let known = relation.columns.len();
-                let columns = inner.targets.iter().skip(known).map(|target| Column {
-                    name: target.name.clone(),
-                    ty: target.expr.ty,
-                    typmod: target.expr.typmod,
-                    not_null: false,
-                });
-                relation.columns.extend(columns.collect::<Vec<_>>());
-                let width = relation.columns.len();
-                query.targets.iter_mut().for_each(|target| target.junk = false);
-                let places = (width - 2 * marks.len() + 1..=width).zip([oid::INT8, oid::OID].into_iter().cycle());
-                query.targets.extend(places.map(|(place, oid)| column((at, place as i16), oid)));
-                marks
-            }
-        };
+        let marks = hand_up_places(&mut query, path)?;
         let here = calls::running(&run.facts, &self.names, &*run.host, tables);
         let plan = rupg_exec::prepare(query, &here)?.unchecked().with_written(run.written.clone());
         let rows = plan.run_unchecked(&run.parameters, &here)?;
@@ -118,9 +98,40 @@ impl Statement {
     }
 }
 
-/// Its locking clauses, and whether it runs by itself; `None` without any.
-fn locks_alone(query: &Query) -> Option<bool> {
-    (!query.row_marks.is_empty()).then(|| !reads_around(query))
+/// The ways to the locking clauses that run with a query: its own, and those of subqueries in FROM that cannot run alone.
+///
+/// A way lists the place of a relation for each level.
+fn paths(query: &Query) -> Vec<Vec<usize>> {
+    let mut all = Vec::from_iter((!query.row_marks.is_empty()).then(Vec::new));
+    for (at, relation) in query.relations.iter().enumerate() {
+        let inner = relation.subquery.iter().filter(|inner| reads_around(inner)).flat_map(|inner| paths(inner));
+        all.extend(inner.map(|rest| [vec![at], rest].concat()));
+    }
+    all
+}
+
+/// True when a row of the result may stand for several rows of FROM.
+fn merges_rows(query: &Query) -> bool {
+    query.grouped || !query.distinct.is_empty() || query.set_op.is_some()
+}
+
+/// The same as [`add_places`] for the subquery at the end of a way. Each query on the way hands the new columns up.
+fn hand_up_places(query: &mut Query, path: &[usize]) -> Result<Vec<RowMark>> {
+    let Some((&at, rest)) = path.split_first() else { return Ok(add_places(query)) };
+    if merges_rows(query) {
+        return Err(not_yet("a row lock below groups in a subquery that reads what is around it"));
+    }
+    let relation = &mut query.relations[at];
+    let inner = relation.subquery.as_mut().ok_or_else(|| Error::internal("no subquery"))?;
+    let marks = hand_up_places(inner, rest)?;
+    let added = inner.targets.iter().skip(relation.columns.len());
+    relation.columns.extend(added.map(|target| tree::column(&target.name, target.expr.ty, target.expr.typmod)));
+    let width = relation.columns.len();
+    query.row_marks.clear();
+    query.targets.iter_mut().for_each(|target| target.junk = false);
+    let places = (width - 2 * marks.len() + 1..=width).zip([oid::INT8, oid::OID].into_iter().cycle());
+    query.targets.extend(places.map(|(place, oid)| column((at, place as i16), oid)));
+    Ok(marks)
 }
 
 /// It reads columns of the queries around it, or queries of their WITH.
