@@ -27,6 +27,7 @@ SELECT hstore(ARRAY['a'], ARRAY['1', '2']);
 SELECT hstore(ARRAY[NULL, '1']);
 SELECT hstore(t), t #= 'id=>9, h=>"q=>1"', to_json(t), to_jsonb(h), json_build_object('h', hs) FROM things AS t WHERE id = 1;
 SELECT json_agg(q) FROM (SELECT id, h FROM things WHERE id = 3) AS q;
+SELECT t::text::things, '(1,"",)'::things FROM things AS t WHERE id = 1;
 SELECT * FROM populate_record(NULL::things, 'id=>7');
 SELECT h, count(*) FROM things GROUP BY h ORDER BY h;
 SELECT max(h) FROM things;
@@ -41,6 +42,7 @@ CREATE FUNCTION changes() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE stamp hstore := 'seen=>yes';
 BEGIN
   RAISE NOTICE '%', hstore(NEW) - hstore(OLD);
+  NEW.h := 'new=>1';
   NEW.h := NEW.h || stamp;
   RETURN NEW;
 END $$;

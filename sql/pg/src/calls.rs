@@ -107,7 +107,7 @@ impl<'a, 'b> Calls<'a, 'b> {
         }
         let here = self.here.now();
         let mut query = query.clone();
-        extensions::base_type::retype(&mut query, &self.catalog(), None);
+        extensions::base_type::retype(&mut query, here.shared_names()?.catalog(), None);
         let statement = Statement::settled_on(query, here.shared_names()?)?;
         if statement.write().is_none() && statement.relations().is_empty() {
             let rows = rupg_exec::prepare(statement.query, here)?.run(parameters, here)?;
@@ -133,7 +133,8 @@ impl Spi for Calls<'_, '_> {
         self.here.now()
     }
     fn catalog(&self) -> Arc<Catalog> {
-        self.here.now().shared_names().map(|names| Arc::clone(names.catalog())).unwrap_or_default()
+        let names = self.here.now().shared_names();
+        names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default()
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
         self.run(plan.query(), parameters)

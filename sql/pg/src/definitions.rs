@@ -1,7 +1,7 @@
 //! Statements that make objects, written from what the objects are and not from what was said: what `pg_get_viewdef` and its kin show, and
 //! what is kept of an object when a table or another object that it is made of gets other names.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 use rupg_analyze::view_query;
 use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TS_DICT, PG_TYPE, RelKind};
@@ -16,7 +16,7 @@ use rupg_types::Value;
 
 use crate::{
     Facts, Names, Object, ObjectKind,
-    extensions::base_type,
+    display::{Display, tidied},
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
     parsed::{parse, qualified, quoted},
@@ -163,16 +163,16 @@ impl Names {
         if found(&names).is_none() {
             names.make(statement)?;
         }
-        let names = names.retyped()?;
+        let prepared = Display::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let shown = |number: i32| {
-            let here = Here::naming(&facts, &names);
+            let here = Here::naming(&facts, &prepared);
             let kernel = rupg_func::kernel(PG_GET_INDEXDEF).ok_or_else(|| Error::internal("indexes are not shown"))?;
             let (args, ret) = (&[crate::oid::OID, crate::oid::INT4, crate::oid::BOOL], crate::oid::TEXT);
             let call = Call { session: &here, args, ret, variadic: false, want: None };
             match kernel(&call, &[Value::Oid(oid), Value::Int4(number), Value::Bool(false)])? {
-                Value::Text(text) => Ok(text),
+                Value::Text(text) => Ok(tidied(&text)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
@@ -189,34 +189,22 @@ impl Names {
         })
     }
 
-    /// The same names with the stored expressions as PostgreSQL types them. A dump must not turn `citext` into `text`.
-    fn retyped(&self) -> Result<Cow<'_, Names>> {
-        if !base_type::has_text(self.catalog()) {
-            return Ok(Cow::Borrowed(self));
-        }
-        types::use_names(self);
-        let mut names = self.clone();
-        names.catalog_mut().change_stored_exprs(&mut |stored, _| Ok(base_type::retype_stored(stored).ok()))?;
-        Ok(Cow::Owned(names))
-    }
-
     /// `stored`: the expression as the crates behind the door keep it.
     fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
-        let here = Here::naming(&facts, self);
-        let retyped = base_type::has_text(self.catalog()).then(|| base_type::retype_stored(stored)).transpose()?;
-        let stored = retyped.as_deref().unwrap_or(stored);
+        let mut display = Display::new(self, schemas);
+        let (stored, names) = (display.stored(stored)?, display.finish()?);
+        let here = Here::naming(&facts, &names);
         let kernel = rupg_func::kernel(PG_GET_EXPR).ok_or_else(|| Error::internal("expressions are not shown"))?;
         let (args, ret) = (&[crate::oid::PG_NODE_TREE, crate::oid::OID, crate::oid::BOOL], crate::oid::TEXT);
         let call = Call { session: &here, args, ret, variadic: false, want: None };
-        let shown = |pretty: bool| match kernel(
-            &call,
-            &[Value::Text(stored.to_owned()), Value::Oid(table), Value::Bool(pretty)],
-        )? {
-            Value::Text(text) => Ok(text),
-            _ => Err(Error::internal("an expression without a text")),
-        };
+        let shown =
+            |pretty: bool| match kernel(&call, &[Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)])?
+            {
+                Value::Text(text) => Ok(tidied(&text)),
+                _ => Err(Error::internal("an expression without a text")),
+            };
         Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
     }
 
@@ -377,17 +365,17 @@ impl Names {
     }
 
     fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
-        if what == Shown::View && (!pretty || self.is_retyped(oid, facts)?) {
+        if what == Shown::View && (!pretty || self.is_misshown(oid, facts)?) {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
-        let names = self.retyped()?;
+        let names = Display::new(self, &facts.schemas).finish()?;
         let here = Here::naming(facts, &names);
         if what == Shown::Function {
-            types::use_types(session_types::of(self.catalog(), true));
+            types::use_types(session_types::of(names.catalog(), true));
         }
         let call = Call { session: &here, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
@@ -396,7 +384,7 @@ impl Names {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
-            Value::Text(text) => Ok(Some(text)),
+            Value::Text(text) => Ok(Some(tidied(&text))),
             _ => Ok(None),
         }
     }
@@ -411,15 +399,16 @@ impl Names {
         Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
     }
 
-    /// True for a view whose query the `rupg` crates would show with wrong types.
-    fn is_retyped(&self, view: u32, facts: &Facts) -> Result<bool> {
-        if !base_type::has_text(self.catalog()) {
+    /// True for a view whose query the `rupg` crates would show with wrong types or operators.
+    fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
+        let mut display = Display::new(self, &facts.schemas);
+        if !display.is_needed() {
             return Ok(false);
         }
         let Some(query) = view_query(&Here::naming(facts, self), view)? else { return Ok(false) };
-        let mut retyped = query.clone();
-        base_type::retype(&mut retyped, self.catalog(), None);
-        Ok(retyped != query)
+        let mut prepared = query.clone();
+        display.query(&mut prepared);
+        Ok(prepared != query)
     }
 
     /// The query of a view, with the names of `now`.
@@ -428,14 +417,16 @@ impl Names {
             return Ok(None);
         };
         let Some(mut query) = view_query(&Here::naming(facts, self), oid)? else { return Ok(None) };
-        base_type::retype(&mut query, self.catalog(), None);
+        let mut display = Display::new(now, &facts.schemas);
+        display.query(&mut query);
+        let now = display.finish()?;
         // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());
         }
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
-        let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, now))?;
-        Ok(text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| query.to_owned()))
+        let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, &now))?;
+        Ok(text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| tidied(query)))
     }
 
     /// The same names after ALTER TABLE.

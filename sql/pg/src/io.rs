@@ -33,6 +33,14 @@ pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value
     forms::input(oid, text, type_mod, &calls::about(facts, oid))
 }
 
+/// 23514 for a value that a CHECK of its domain refuses.
+pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
+    if crate::oids::object_of(oid).is_none() {
+        return Ok(());
+    }
+    rupg_exec::input_failure(oid, value, &calls::about(facts, oid))?.map_or(Ok(()), Err)
+}
+
 /// The output function; `None` for NULL.
 pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
     if value.is_null() {

@@ -13,7 +13,7 @@
 //!
 //! ```text
 //!   run  locks  settle  triggers  computation  families     statements over rows
-//!   io  tables  definitions                                 values and objects outside of statements
+//!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  objects  system_rows                          parsed → analysed; CREATE, ALTER, DROP
 //!   here                                                    the session, as the crates behind the door want it
@@ -38,6 +38,7 @@ pub mod cursor;
 pub mod databases;
 pub mod datetime;
 pub mod definitions;
+mod display;
 pub mod extensions;
 pub mod facts;
 pub mod families;

@@ -138,7 +138,7 @@ pub fn fire(
                 new: new.clone(),
                 old: old.clone(),
             };
-            let given = rupg_plpgsql::trigger(&calls, &call)?;
+            let given = rupg_plpgsql::trigger(&calls, &call).map_err(crate::fifteen::worded)?;
             if event.before && event.each_row {
                 match given {
                     None => {

@@ -151,6 +151,11 @@ pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
     below
 }
 
+/// True for a domain of a user.
+pub fn is_domain(oid: u32) -> bool {
+    object_of(oid).is_some() && below_domains(oid, -1).0 != oid
+}
+
 /// True for a base type of an extension, and for a domain over such a type.
 pub fn is_of_extension(oid: u32) -> bool {
     use_learned();

@@ -22,12 +22,13 @@ pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query))
     clauses_mut(query).for_each(|part| each_query(part, change));
 }
 
-/// The same as [`clauses`], to change them.
+/// The same as [`clauses`], to change them, and the conditions of WITH CHECK OPTION.
 pub(crate) fn clauses_mut(query: &mut Query) -> impl Iterator<Item = &mut Query> {
     query.write.iter_mut().flat_map(|write| {
         let update = write.on_conflict.as_mut().and_then(|conflict| conflict.update.as_mut());
         let clauses = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut clause.query);
-        write.returning.iter_mut().chain(update).chain(clauses).map(|part| &mut **part)
+        let checked = write.view_check.iter_mut().map(|check| &mut check.query);
+        write.returning.iter_mut().chain(update).chain(clauses).chain(checked).map(|part| &mut **part)
     })
 }
 

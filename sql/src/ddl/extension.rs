@@ -172,6 +172,7 @@ async fn drop(
         };
         let members: Vec<Object> =
             pending.catalog.objects().filter(|known| known.extension == Some(extension.id)).cloned().collect();
+        check_columns(&pending.catalog, &members, (name, cascade))?;
         for member in &members {
             pending.put_object(Arc::new(ObjectDescriptor { extension: None, ..(**member).clone() }));
         }
@@ -191,6 +192,27 @@ async fn drop(
         pending.drop_object(extension.id);
     }
     Ok(notices)
+}
+
+/// Refuses to drop an extension whose types have columns: 2BP01, and 0A000 with CASCADE.
+fn check_columns(catalog: &CatalogSnapshot, members: &[Object], (extension, cascade): (&str, bool)) -> SqlResult<()> {
+    let mut lines = Vec::new();
+    for table in catalog.tables() {
+        for (_, column) in table.visible() {
+            let of = column.column_type.pg_type;
+            if members.iter().any(|member| pg::oids::object_of(of.oid()) == Some(member.id)) {
+                lines.push((
+                    format!("column {} of table {}", column.name, table.name),
+                    format!("type {}", of.sql_name()),
+                ));
+            }
+        }
+    }
+    match lines.first() {
+        None => Ok(()),
+        Some((column, _)) if cascade => Err(SqlError::unsupported(format!("CASCADE to {column}"))),
+        Some(_) => Err(constraint::depended_on(&format!("extension {extension}"), &lines)),
+    }
 }
 
 /// Drops indexes that have an operator class. 2BP01 when they may not go.
@@ -236,6 +258,8 @@ fn dropping(object: &ObjectDescriptor, pending: &Pending) -> SqlResult<String> {
         return Ok(format!("DROP TYPE {schema}.{}", object.name));
     }
     let signature = names::about(object.id, &pending.catalog)?.signature(object.id).unwrap_or_default();
-    let kind = if object.kind == ObjectKind::Operator { "OPERATOR" } else { "ROUTINE" };
+    // The second word of CREATE FUNCTION, CREATE AGGREGATE or CREATE OPERATOR.
+    let kind = object.statements.first().and_then(|text| text.split_whitespace().nth(1));
+    let kind = kind.filter(|kind| matches!(*kind, "AGGREGATE" | "OPERATOR")).unwrap_or("FUNCTION");
     Ok(format!("DROP {kind} {schema}.{signature}"))
 }

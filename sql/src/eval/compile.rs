@@ -185,8 +185,8 @@ impl<'a> Compiler<'a> {
 
     /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
     fn expected(&mut self, expr: &Expr, to: PgType) -> Compiled {
-        // Only the row engine knows the names of objects.
-        if to.is_named() {
+        // Only the row engine knows the names of objects, and checks all constraints of domains.
+        if to.is_named() || pg::types::is_domain(to.oid()) {
             return Err(Refusal::Unknown);
         }
         let input = self.expr(expr)?;

@@ -35,7 +35,7 @@ fn speaks_of(word: &str, kind: ObjectKind) -> bool {
     let word = word.strip_prefix("to_").unwrap_or(word);
     match kind {
         ObjectKind::Type => matches!(word, "regtype" | "regclass" | "format_type"),
-        ObjectKind::Function => word.starts_with("regproc"),
+        ObjectKind::Function => word.starts_with("regproc") || matches!(word, "typsend" | "typoutput"),
         ObjectKind::Operator => word.starts_with("regoper"),
         ObjectKind::Schema => word == "regnamespace",
         _ => false,

@@ -222,6 +222,26 @@ fn without_collation(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens.into_iter().enumerate().filter(|(at, _)| !gone.contains(at)).map(|(_, token)| token).collect()
 }
 
+/// Makes `OPERATOR(public.=) ANY` into `= ANY`. Dumps have the first form, which sqlparser does not read.
+///
+/// The expressions of a table find their operators in all schemas. An operator of `pg_catalog` keeps its schema.
+fn bare_list_operators(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let is =
+        |at: usize, word: &str| matches!(&tokens[at].token, Token::Word(said) if said.value.eq_ignore_ascii_case(word));
+    let seen: Vec<usize> = (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))).collect();
+    let mut gone = Vec::new();
+    for run in seen.windows(7) {
+        if let [operator, open, schema, period, _, close, list] = *run
+            && is(operator, "operator")
+            && !is(schema, "pg_catalog")
+            && (is(list, "any") || is(list, "all"))
+        {
+            gone.extend([operator, open, schema, period, close]);
+        }
+    }
+    tokens.into_iter().enumerate().filter(|(at, _)| !gone.contains(at)).map(|(_, token)| token).collect()
+}
+
 fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
     let tokens = Tokenizer::new(&dialect, parsed).tokenize_with_location();
@@ -240,10 +260,10 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         tokens = deferrable::left_out(tokens);
     }
     if first_word.eq_ignore_ascii_case("CREATE") {
-        tokens = partition_columns::typed(on_only(logged(tokens)));
+        tokens = partition_columns::typed(on_only(logged(bare_list_operators(tokens))));
     }
     if first_word.eq_ignore_ascii_case("ALTER") {
-        tokens = without_collation(tokens);
+        tokens = without_collation(bare_list_operators(tokens));
     }
     let mut locks = Vec::new();
     if row_lock::may_lock(parsed) {

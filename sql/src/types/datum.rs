@@ -177,6 +177,7 @@ impl PartialEq for Datum {
     fn eq(&self, other: &Datum) -> bool {
         match (self, other) {
             (Datum::Null, Datum::Null) => true,
+            (Datum::Other(a), Datum::Other(b)) => a == b,
             _ => self.compare(other) == Some(Ordering::Equal),
         }
     }

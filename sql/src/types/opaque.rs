@@ -38,7 +38,10 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
             return Err(SqlError::unsupported(format!("the time '{word}' in this place")));
         }
     }
-    Ok(pg::io::input(pg_type.oid(), type_mod, text.as_str(), &facts(settings))?)
+    let facts = facts(settings);
+    let value = pg::io::input(pg_type.oid(), type_mod, text.as_str(), &facts)?;
+    pg::io::check_domain(pg_type.oid(), &value, &facts)?;
+    Ok(value)
 }
 
 /// The input function.
@@ -50,7 +53,9 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 /// The receive function: checks the bytes.
 pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
-    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, &pg::Facts::default())?;
+    let facts = pg::Facts::default();
+    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, &facts)?;
+    pg::io::check_domain(pg_type.oid(), &value, &facts)?;
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
 

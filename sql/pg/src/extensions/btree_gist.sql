@@ -7,7 +7,7 @@ CREATE OPERATOR CLASS gist_date_ops DEFAULT FOR TYPE date USING gist AS OPERATOR
 CREATE OPERATOR CLASS gist_enum_ops DEFAULT FOR TYPE anyenum USING gist AS OPERATOR 3 = (anyenum, anyenum);
 CREATE OPERATOR CLASS gist_float4_ops DEFAULT FOR TYPE float4 USING gist AS OPERATOR 3 = (float4, float4);
 CREATE OPERATOR CLASS gist_float8_ops DEFAULT FOR TYPE float8 USING gist AS OPERATOR 3 = (float8, float8);
-CREATE OPERATOR CLASS gist_inet_ops DEFAULT FOR TYPE inet USING gist AS OPERATOR 3 = (inet, inet);
+CREATE OPERATOR CLASS gist_inet_ops FOR TYPE inet USING gist AS OPERATOR 3 = (inet, inet);
 CREATE OPERATOR CLASS gist_int2_ops DEFAULT FOR TYPE int2 USING gist AS OPERATOR 3 = (int2, int2);
 CREATE OPERATOR CLASS gist_int4_ops DEFAULT FOR TYPE int4 USING gist AS OPERATOR 3 = (int4, int4);
 CREATE OPERATOR CLASS gist_int8_ops DEFAULT FOR TYPE int8 USING gist AS OPERATOR 3 = (int8, int8);

@@ -58,8 +58,41 @@ fn is_decomposed(letter: char) -> bool {
 
 /// The ASCII spelling of a letter or sign that Unicode does not decompose.
 fn spelling(letter: char) -> Option<&'static str> {
-    match letter {
-        '¡'..='ʯ' | '‐'..='⁎' => deunicode::deunicode_char(letter),
-        _ => None,
-    }
+    Some(match letter {
+        '©' => "(C)",
+        '®' => "(R)",
+        '±' => "+/-",
+        '×' => "*",
+        'Þ' => "TH",
+        'ẞ' => "SS",
+        'ĸ' => "q",
+        'Ŋ' | 'ɴ' => "N",
+        'ŋ' => "n",
+        'ɢ' => "G",
+        'ʻ' | 'ʽ' => "'",
+        '″' => "\"",
+        '⁄' => "/",
+        '、' => ",",
+        '。' => ".",
+        '\u{ad}' | '—' | '―' => "-",
+        _ => return deunicode::deunicode_char(letter).filter(|_| is_transliterated(letter)),
+    })
+}
+
+/// True where PostgreSQL's answer is that of the crate `deunicode`.
+fn is_transliterated(letter: char) -> bool {
+    matches!(
+        u32::from(letter),
+        // Latin letters with strokes and hooks.
+        0xa1 | 0xab | 0xbb..=0x183 | 0x187..=0x18c | 0x190..=0x193 | 0x195..=0x19a | 0x19d..=0x19e | 0x1a2..=0x1a5
+        | 0x1ab..=0x1ae | 0x1b2..=0x1b6 | 0x1e4..=0x1e5 | 0x221 | 0x224..=0x240 | 0x243..=0x244 | 0x246..=0x249
+        | 0x24c..=0x24f | 0x1e9a | 0x1e9c..=0x1e9d | 0x1efa..=0x1eff | 0x2c60..=0x2c6c
+        // Phonetic letters.
+        | 0x253 | 0x255..=0x257 | 0x25b | 0x25f..=0x261 | 0x266..=0x268 | 0x26a..=0x26d | 0x271..=0x273 | 0x276
+        | 0x27c..=0x27e | 0x280 | 0x282 | 0x288..=0x289 | 0x28b | 0x28f..=0x291 | 0x299 | 0x29b..=0x29d | 0x29f..=0x2a0
+        | 0x2a3 | 0x2a5..=0x2a6 | 0x2aa..=0x2ab
+        // Quotes, dashes and other signs.
+        | 0x2b9..=0x2bc | 0x2c2..=0x2c4 | 0x2c6 | 0x2c8 | 0x2d0 | 0x2d6..=0x2d7 | 0x2dc | 0x2010..=0x2016
+        | 0x2018..=0x201f | 0x2032 | 0x2039..=0x203a | 0x20b9..=0x20ba | 0x2117 | 0x2212 | 0x2215..=0x2216
+    )
 }

@@ -141,7 +141,8 @@ impl Integrity<'_> {
     ) -> SqlResult<bool> {
         let Some(value) = self.reader.txn(child.storage_id).get(row_key).await? else { return Ok(false) };
         let row = TableCodec::new(child).decode(row_key, &value)?;
-        Ok(at(&row, &key.columns) == values)
+        let types = types_of(child, &key.columns);
+        Ok(name_of(&at(&row, &key.columns), &types) == name_of(values, &types))
     }
 
     async fn check_parents(

@@ -280,7 +280,10 @@ fn gone_keys(table: &Table, key: &ForeignKeyDescriptor, pairs: &[Pair]) -> SqlRe
         }
         let name = name_of(&old, &types);
         let new = pair.new.as_ref().map(|row| at(row, &key.referenced));
-        if new.as_ref().is_none_or(|new| name_of(new, &types) != name) && seen.insert(name) {
+        // CASCADE also hands on an equal value that is written differently, such as citext in another case.
+        let differs = |pair: (&Datum, &Datum)| matches!(pair, (Datum::Other(old), Datum::Other(new)) if old != new);
+        let is_respelled = |new: &[Datum]| key.on_update == Action::Cascade && old.iter().zip(new).any(differs);
+        if new.as_ref().is_none_or(|new| name_of(new, &types) != name || is_respelled(new)) && seen.insert(name) {
             gone.push(Gone { row_key, old, new });
         }
     }

@@ -15,13 +15,13 @@ use rupg_pgcatalog::builtin::{self, NewDomainRows, SessionDomain, SessionType, T
 use rupg_sql::nodes::{Node, ObjectType};
 use rupg_types::{Value, oid};
 
-use super::{BaseType, COMPARISONS, INSTALLED, exactly, installed, runtime, within};
+use super::{BaseType, INSTALLED, exactly, installed, own_operator, runtime, within};
 use crate::{
     extensions::ALL,
     parsed::{not_yet, parse},
 };
 
-/// Distance from a type's oid to three unused oids of the same object.
+/// Distance from a type's oid to unused oids of the same object.
 const SPARE_OIDS: u32 = 900;
 /// `pg_proc.oid` of `enum_in`. The function is stable, so the engine computes no cast of the type in advance.
 const ENUM_IN: u32 = 3506;
@@ -106,13 +106,13 @@ fn hiding(row: &Type) -> SessionType {
     SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
 }
 
-/// A type's comparisons. The operators keep built-in oids, because row comparisons need a built-in operator family.
+/// A type's comparisons and patterns. Those of a text type keep built-in oids, because row comparisons need a built-in operator family.
 fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
     let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
-    all.filter(|known| COMPARISONS.contains(&known.name)).map(|known| {
+    all.filter(|known| own_operator(known.code).is_some()).zip(row.oid + SPARE_OIDS + 3..).map(|(known, spare)| {
         SessionType::Operator(builtin::SessionOperator {
-            oid: known.oid,
+            oid: if base.is_text { known.oid } else { spare },
             name: known.name.to_owned(),
             namespace: row.namespace,
             kind: known.kind,

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_catalog::{Column, FIRST_NORMAL_OID};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
-use rupg_types::{Array, Recv, Value, oid};
+use rupg_types::{Array, Record, Recv, Value, oid};
 
-use super::{BaseType, below, element, within};
+use super::{BaseType, below, element, is_distinct, within};
 
 /// Changes one value of a base type, which is given as its output. `None` leaves the value and its type.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
@@ -47,14 +47,60 @@ pub(super) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
 
 /// The input function of any type.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
-    let Some((_, base)) = within(of).filter(|(_, base)| !base.is_text) else {
-        let value = rupg_func::input(of, text, type_mod, session);
-        return value.map_err(|error| super::catalog::refusal(&error).unwrap_or(error));
-    };
+    if !needs_own_input(of, session) {
+        return rupg_func::input(of, text, type_mod, session);
+    }
     let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
-    let Some(element) = element(of) else { return fit(of, Value::Text((base.input)(text)?), type_mod) };
-    let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
-    array_of(texts, |item| input(element, &item, type_mod, session))
+    if let Some((_, base)) = below(of) {
+        return fit(of, Value::Text((base.input)(text)?), type_mod);
+    }
+    if let Some(element) = element(of) {
+        let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
+        return array_of(texts, |item| input(element, &item, type_mod, session));
+    }
+    let types: Vec<u32> = fields(of, session).map(|field| field.ty).collect();
+    let texts = split_row(text).filter(|texts| texts.len() == types.len()).ok_or_else(|| {
+        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
+    })?;
+    let values = fields(of, session)
+        .zip(texts)
+        .map(|(field, text)| text.map_or(Ok(Value::Null), |text| input(field.ty, &text, field.typmod, session)));
+    Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
+}
+
+/// The fields of a composite type; none for another type.
+fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
+    let row = rupg_analyze::types::row(rupg_func::base_type(of));
+    let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
+    relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
+}
+
+/// True for a type that contains a base type which is no text.
+fn needs_own_input(of: u32, session: &dyn Session) -> bool {
+    of >= FIRST_NORMAL_OID
+        && (is_distinct(of)
+            || element(of).is_some_and(|element| needs_own_input(element, session))
+            || fields(of, session).any(|field| needs_own_input(field.ty, session)))
+}
+
+/// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
+fn split_row(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
+    let (mut fields, mut is_quoted) = (vec![None::<String>], false);
+    loop {
+        match rest.next()? {
+            ')' if !is_quoted => return rest.next().is_none().then_some(fields),
+            ',' if !is_quoted => fields.push(None),
+            letter => {
+                let field = fields.last_mut()?.get_or_insert_default();
+                match letter {
+                    '\\' => field.push(rest.next()?),
+                    '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
+                    _ => field.push(letter),
+                }
+            }
+        }
+    }
 }
 
 fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {

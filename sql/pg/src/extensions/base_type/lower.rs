@@ -7,16 +7,16 @@
 //!
 //! The row engine and the plans over columns both run the lowered query.
 
-use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SetOp, SetTree, SortGroup, Target, types};
+use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SortGroup, Target, types};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
-    COMPARISONS, LIKES, MATCHES, below, catalog, each_child, element, forms, operator_name, replace, retype,
+    COMPARISONS, LIKES, MATCHES, below, catalog, each_child, each_operation, element, forms, is_distinct,
+    operator_name, replace, retype,
     runtime::{self, Function},
-    within,
 };
 use crate::{parsed::not_yet, walk::clauses_mut};
 
@@ -54,16 +54,12 @@ pub(super) fn expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
         }
     });
     done?;
-    cast(expr)?;
-    Pass { catalog }.comparison(expr)
+    let pass = Pass { catalog };
+    cast(expr, &pass)?;
+    pass.comparison(expr)
 }
 
-/// True for a base type that is no text, and for its arrays.
-fn is_distinct(of: u32) -> bool {
-    within(of).is_some_and(|(_, base)| !base.is_text)
-}
-
-fn cast(expr: &mut Expr) -> Result<()> {
+fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
     let (to, type_mod) = (expr.ty, expr.typmod);
     let is_string = |of: u32| of == oid::UNKNOWN || (types::category(of) == types::STRING && !is_distinct(of));
     let is_modified = type_mod >= 0 && is_distinct(to);
@@ -73,6 +69,7 @@ fn cast(expr: &mut Expr) -> Result<()> {
     let inner = match &expr.kind {
         ExprKind::Const(value) if is_modified => return forms::fit(to, value.clone(), type_mod).map(drop),
         ExprKind::Relabel(inner, _) if is_modified => inner,
+        ExprKind::CoerceViaIo(inner, _) if is_string(inner.ty) && pass.contains(to) => inner,
         ExprKind::CoerceViaIo(inner, _) if !is_string(to) && (is_distinct(to) || is_distinct(inner.ty)) => {
             if !is_string(inner.ty) && runtime::declared_cast(inner.ty, to).is_none() {
                 let message = format!("cannot cast type {} to {}", types::name(inner.ty), types::name(to));
@@ -112,16 +109,6 @@ fn key_beside(expr: &Expr) -> Result<Expr> {
 fn items(query: &mut Query) -> impl Iterator<Item = &mut SortGroup> {
     let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
     query.group.iter_mut().chain(&mut query.sort).chain(&mut query.distinct).chain(windows)
-}
-
-/// Calls `change` for each operation of a tree of set operations.
-fn each_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
-    change(op);
-    for part in [&mut op.left, &mut op.right] {
-        if let SetTree::Op(op) = part {
-            each_operation(op, change);
-        }
-    }
 }
 
 struct Pass<'a> {

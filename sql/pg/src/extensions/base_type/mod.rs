@@ -7,11 +7,13 @@
 //!   retype    gives back the type `citext` where the analyser has chosen `text`
 //!   lower     replaces casts, comparisons and sorts by calls of `runtime`
 //!   runtime   the functions that lowered statements call
+//!   bodies    types the literals that PL/pgSQL would cast by itself
 //!   forms     text and binary forms, also inside of arrays and rows
 //! ```
 //!
 //! A value in memory is [`Value::Text`] with the type's output. All output functions of the crates are therefore right without a change.
 
+pub(crate) mod bodies;
 pub(crate) mod catalog;
 pub(crate) mod forms;
 mod lower;
@@ -23,7 +25,7 @@ use std::{
     sync::{PoisonError, RwLock},
 };
 
-use rupg_analyze::{Expr, Query};
+use rupg_analyze::{Expr, Query, SetOp, SetTree};
 use rupg_catalog::Catalog;
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
@@ -31,7 +33,7 @@ use rupg_types::{Recv, Value};
 
 use crate::oids::object_of;
 
-pub(crate) use retype::mark_casts;
+pub(crate) use retype::{expression as retype_expression, mark_casts};
 
 /// A cast between a base type and the type with this oid. The value is not NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
@@ -99,8 +101,13 @@ fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
     below(element(oid).unwrap_or(oid))
 }
 
+/// True for a base type that is no text, and for its arrays.
+fn is_distinct(oid: u32) -> bool {
+    within(oid).is_some_and(|(_, base)| !base.is_text)
+}
+
 /// The base types that a catalog has.
-fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
+pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
     catalog.types().filter_map(|row| exactly(row.oid))
 }
 
@@ -130,18 +137,6 @@ pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     lower::expression(expr, catalog)
 }
 
-/// Retypes an expression, or a list of them, in the form in which the catalog stores it.
-pub(crate) fn retype_stored(stored: &str) -> Result<String> {
-    use rupg_analyze::node;
-    if let Ok(mut expr) = node::read(stored) {
-        retype::expression(&mut expr);
-        return node::write(&expr);
-    }
-    let mut list = node::read_list(stored)?;
-    list.iter_mut().for_each(retype::expression);
-    node::write_list(&list)
-}
-
 /// The value whose sort key a lowered expression computes.
 pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
@@ -161,6 +156,16 @@ fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     });
 }
 
+/// Calls `change` for each operation of a tree of set operations.
+fn each_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
+    change(op);
+    for part in [&mut op.left, &mut op.right] {
+        if let SetTree::Op(op) = part {
+            each_operation(op, change);
+        }
+    }
+}
+
 /// Replaces an expression by one that is made of it.
 fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
     *expr = make(std::mem::replace(expr, Expr::constant(Value::Null, 0, -1, None)));
@@ -169,6 +174,12 @@ fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
 /// The name of the built-in operator that calls this function; empty for another function.
 fn operator_name(function: u32) -> &'static str {
     builtin::operators().iter().find(|row| row.code == function).map_or("", |row| row.name)
+}
+
+/// The same for an operator that base types have of their own.
+pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
+    Some(operator_name(function))
+        .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))
 }
 
 /// Operators that compare by the order of a type.

@@ -7,12 +7,14 @@
 //! The analyser takes `citext` for a domain, and a domain beside a literal becomes its base type. This pass goes from the leaves up.
 //! An expression that gets `citext` back is wrapped in a marked cast to `text`. The parent takes the cast off or leaves it.
 
-use rupg_analyze::{Case, CastForm, Expr, ExprKind, Query, SetOp, SetTree, SubLinkKind, types};
+use rupg_analyze::{Case, CastForm, Expr, ExprKind, Query, Relation, SetOp, SubLinkKind, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_sql::nodes::{Node, TypeCast, TypeName};
 use rupg_types::oid::{ANY, TEXT, TEXT_ARRAY, UNKNOWN, VARCHAR};
 
-use super::{COMPARISONS, LIKES, MATCHES, each_child, element, exactly, operator_name, replace, within};
+use super::{
+    COMPARISONS, LIKES, MATCHES, each_child, each_operation, element, exactly, operator_name, replace, within,
+};
 use crate::{
     lists::children,
     walk::{clauses_mut, visit_mut},
@@ -43,7 +45,7 @@ pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
 }
 
 /// Retypes an expression outside of a query.
-pub(super) fn expression(expr: &mut Expr) {
+pub(crate) fn expression(expr: &mut Expr) {
     Pass::default().expr(expr);
     remove_marks(expr);
 }
@@ -171,14 +173,6 @@ impl Pass<'_> {
 
     /// A column of UNION and its kin is `citext` when no member gives `text`.
     fn set_operation(&mut self, query: &mut Query) {
-        fn set_type(op: &mut SetOp, at: usize, to: u32) {
-            op.columns[at].0 = to;
-            for part in [&mut op.left, &mut op.right] {
-                if let SetTree::Op(op) = part {
-                    set_type(op, at, to);
-                }
-            }
-        }
         let Some(op) = &mut query.set_op else { return };
         for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
             let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
@@ -189,11 +183,27 @@ impl Pass<'_> {
             }
             let to = self.unify(exprs).map_or(plain, |citext| shaped(plain, citext));
             if to != plain {
-                set_type(op, at, to);
+                each_operation(op, &mut |op| op.columns[at].0 = to);
             }
             query.relations.iter_mut().filter_map(|member| member.columns.get_mut(at)).for_each(|one| one.ty = to);
             let level = self.levels.last_mut().into_iter().flatten();
             level.filter_map(|columns| columns.get_mut(at)).for_each(|one| *one = to);
+        }
+        each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
+    }
+
+    /// An operation over `citext` may stand below one over `text`. With its type corrected, `lower` refuses such a tree.
+    fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
+        let mut members = Vec::new();
+        for part in [&op.left, &op.right] {
+            part.each_leaf(&mut |at| members.extend(&relations[at].subquery));
+        }
+        for (at, (of, _)) in op.columns.iter_mut().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
+            let given = members.iter().filter_map(|member| member.targets.get(at));
+            let typed = given.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
+            if let Some([citext, ..]) = typed.map(|expr| text_type(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
+                *of = shaped(*of, *citext);
+            }
         }
     }
 
