@@ -102,7 +102,9 @@ BOB
 \.
 PREPARE found AS SELECT name, n FROM words WHERE name = $1 OR name IN ($2, $3) ORDER BY 1;
 EXECUTE found ('ann', 'ZED', 'CY');
+CREATE UNIQUE INDEX ON people (plain) WHERE id > 2;
 ALTER TABLE people ALTER plain TYPE citext;
+INSERT INTO people (id, plain) VALUES (8, 'bob');
 SELECT id FROM people WHERE plain = 'bob';
 -- Functions.
 SELECT replace(c, 'L.', '_'), strpos(c, 'é'), split_part(c, 'é', 2), translate(c, 'h', 'j'), regexp_replace(c, 'L', '-', 'g'), regexp_match(c, 'h(.)'),

@@ -33,6 +33,15 @@ pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value
     forms::input(oid, text, type_mod, &calls::about(facts, oid))
 }
 
+/// Refuses a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields of rows.
+pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
+    if type_mod < 0 || crate::oids::object_of(oid).is_none() {
+        return Ok(value);
+    }
+    use_learned();
+    forms::fit(oid, value, type_mod)
+}
+
 /// 23514 for a value that a CHECK of its domain refuses.
 pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {

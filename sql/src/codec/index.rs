@@ -169,7 +169,11 @@ impl IndexCodec {
             labels: index.keys.iter().map(|key| label(&key.expr)).collect(),
         };
         let column = |(at, key): (usize, &SpecialKey)| {
-            let pg_type = key.column_type.key_type();
+            // ALTER COLUMN TYPE may have changed the type since the index was made.
+            let pg_type = match &computed.keys[at] {
+                Some(Scalar::General(expression)) => expression.gives().key_type(),
+                _ => key.column_type.key_type(),
+            };
             (at, KeyColumn { pg_type, nullable: true, descending: false, nulls_first: false })
         };
         let columns = index.keys.iter().enumerate().map(column).collect();

@@ -80,7 +80,10 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
         }
         Value::Text(v) if column_type.pg_type.is_text() || column_type.pg_type == PgType::Void => Datum::text(v),
         Value::Numeric(v) if !column_type.is_opaque() => numeric(&v)?,
-        other => Datum::Other(pg::io::send(column_type.pg_type.oid(), &other)?.into()),
+        other => {
+            let oid = column_type.pg_type.oid();
+            Datum::Other(pg::io::send(oid, &pg::io::fitting(oid, column_type.type_mod, other)?)?.into())
+        }
     })
 }
 

@@ -36,7 +36,7 @@ pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field:
 }
 
 /// Refuses a value, or an array of values, that does not fit a type modifier.
-pub(super) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
+pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     let check = |base: &BaseType, text: &str| match &base.modifier {
         Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
         _ => Ok(None),
