@@ -7,7 +7,9 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 
 use crate::{
-    Facts, Names, fifteen,
+    Facts, Names,
+    extensions::base_type,
+    fifteen,
     here::Here,
     json_subscripts, lists,
     oids::VIEWS,
@@ -61,10 +63,13 @@ impl Statement {
         if has_rules(&names) {
             check_rules(node.to_mut(), &Here::naming(facts, &names))?;
         }
+        if base_type::has_text(names.catalog()) {
+            base_type::mark_casts(node.to_mut());
+        }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
             let analysed =
-                Self::analysed(parsed, &names, facts, |here| rupg_analyze::analyze(&node, here, &parameters));
+                Self::analysed(parsed, &names, facts, declared, |here| rupg_analyze::analyze(&node, here, &parameters));
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ => return analysed,
@@ -88,7 +93,7 @@ impl Statement {
         let products = rupg_analyze::query_rewrite(&node, &Here::naming(facts, &names)).map_err(fifteen::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
-            let analysed = Self::analysed(parsed, &names, facts, |here| {
+            let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
                 rupg_analyze::analyze_product(product, here, &parameters)
             })?;
             match &analysed.query.write {
@@ -105,10 +110,11 @@ impl Statement {
         parsed: &Parsed,
         names: &Arc<Names>,
         facts: &Facts,
+        declared: &[u32],
         analyse: impl FnOnce(&Here<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let here = Here::naming(facts, names);
-        let query = analyse(&here).map_err(fifteen::worded)?;
+        let mut query = analyse(&here).map_err(fifteen::worded)?;
         // Queries of system views are of that later version.
         let is_said = |oid: u32| {
             let name = rupg_pgcatalog::builtin::proc_by_oid(oid).map_or("", |row| row.name);
@@ -120,18 +126,18 @@ impl Statement {
         if let Some(cast) = fifteen::later_cast(&query) {
             return Err(cast);
         }
-        Self::settled_on(query, names, &here)
+        Self::settled_on(query, names, &here, Some(declared))
     }
 
     /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
-    pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>, here: &Here<'_>) -> Result<Self> {
+    pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>, here: &Here<'_>, declared: Option<&[u32]>) -> Result<Self> {
         let mut refusal = None;
         if let Some(authority) = here.authority() {
             privileges::check_schemas(&query, &*authority)?;
             row_security::apply(&mut query, here, names, &*authority)?;
             refusal = privileges::check(&query, names, &*authority).err();
         }
-        query.perms.clear();
+        query.perms.clear();base_type::retype(&mut query, names.catalog(), declared); base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);

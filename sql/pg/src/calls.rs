@@ -40,8 +40,8 @@ impl Functions for Users {
         arguments: &[Value],
     ) -> Result<Vec<Value>> {
         let call = rupg_func::Call { session: here, args: types, ret: gives, variadic: false, want: None };
-        if let Some(value) = extensions::call(function, &call, arguments) {
-            return value.map(|value| vec![value]);
+        if let Some(values) = extensions::call(function, &call, arguments) {
+            return values;
         }
         let calls = Calls::new(here)?;
         called(here, function, || match calls.catalog().function(function).map(|known| known.lang) {
@@ -114,7 +114,7 @@ impl<'a, 'b> Calls<'a, 'b> {
             return Err(error);
         }
         let here = self.here.now();
-        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here)?;
+        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here, None)?;
         statement.check_privileges()?;
         Ok(statement)
     }
@@ -145,7 +145,8 @@ impl Spi for Calls<'_, '_> {
         self.here.now()
     }
     fn catalog(&self) -> Arc<Catalog> {
-        self.here.now().shared_names().map(|names| Arc::clone(names.catalog())).unwrap_or_default()
+        let names = self.here.now().shared_names();
+        names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default()
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
         self.run(self.statement(plan.query())?, parameters)

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use rupg_analyze::view_query;
-use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TYPE, RelKind};
+use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TS_DICT, PG_TYPE, RelKind};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
@@ -16,6 +16,7 @@ use rupg_types::Value;
 
 use crate::{
     Facts, Names, Object, ObjectKind,
+    display::{Display, tidied},
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
     parsed::{parse, qualified, quoted},
@@ -162,15 +163,16 @@ impl Names {
         if found(&names).is_none() {
             names.make(statement)?;
         }
+        let prepared = Display::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let shown = |number: i32| {
-            let here = Here::naming(&facts, &names);
+            let here = Here::naming(&facts, &prepared);
             let kernel = rupg_func::kernel(PG_GET_INDEXDEF).ok_or_else(|| Error::internal("indexes are not shown"))?;
             let (args, ret) = (&[crate::oid::OID, crate::oid::INT4, crate::oid::BOOL], crate::oid::TEXT);
             let call = Call { session: &here, args, ret, variadic: false, want: None };
             match kernel(&call, &[Value::Oid(oid), Value::Int4(number), Value::Bool(false)])? {
-                Value::Text(text) => Ok(text),
+                Value::Text(text) => Ok(tidied(&text)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
@@ -191,17 +193,18 @@ impl Names {
     pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
-        let here = Here::naming(&facts, self);
+        let mut display = Display::new(self, schemas);
+        let (stored, names) = (display.stored(stored)?, display.finish()?);
+        let here = Here::naming(&facts, &names);
         let kernel = rupg_func::kernel(PG_GET_EXPR).ok_or_else(|| Error::internal("expressions are not shown"))?;
         let (args, ret) = (&[crate::oid::PG_NODE_TREE, crate::oid::OID, crate::oid::BOOL], crate::oid::TEXT);
         let call = Call { session: &here, args, ret, variadic: false, want: None };
-        let shown = |pretty: bool| match kernel(
-            &call,
-            &[Value::Text(stored.to_owned()), Value::Oid(table), Value::Bool(pretty)],
-        )? {
-            Value::Text(text) => Ok(text),
-            _ => Err(Error::internal("an expression without a text")),
-        };
+        let shown =
+            |pretty: bool| match kernel(&call, &[Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)])?
+            {
+                Value::Text(text) => Ok(tidied(&text)),
+                _ => Err(Error::internal("an expression without a text")),
+            };
         Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
     }
 
@@ -311,7 +314,10 @@ impl Names {
         let operators = catalog.operators().filter(|row| row.code != 0).map(|row| (rupg_catalog::PG_OPERATOR, row.oid));
         let classes = catalog.opclasses().map(|row| (PG_OPCLASS, row.oid));
         let families = catalog.opfamilies().map(|row| (PG_OPFAMILY, row.oid));
-        functions.chain(operators).chain(classes).chain(families).filter(|(_, oid)| room.contains(oid)).collect()
+        let types = catalog.types().filter(|row| row.element == 0).map(|row| (PG_TYPE, row.oid));
+        let dictionaries = catalog.ts_dictionaries().map(|row| (PG_TS_DICT, row.oid));
+        let all = functions.chain(operators).chain(classes).chain(families).chain(types).chain(dictionaries);
+        all.filter(|(_, oid)| room.contains(oid)).collect()
     }
 
     /// All rules that change statements.
@@ -359,16 +365,17 @@ impl Names {
     }
 
     fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
-        if what == Shown::View && !pretty {
+        if what == Shown::View && (!pretty || self.is_misshown(oid, facts)?) {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
-        let here = Here::naming(facts, self);
+        let names = Display::new(self, &facts.schemas).finish()?;
+        let here = Here::naming(facts, &names);
         if what == Shown::Function {
-            types::use_types(session_types::of(self.catalog(), true));
+            types::use_types(session_types::of(names.catalog(), true));
         }
         let call = Call { session: &here, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
@@ -377,7 +384,7 @@ impl Names {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
-            Value::Text(text) => Ok(Some(text)),
+            Value::Text(text) => Ok(Some(tidied(&text))),
             _ => Ok(None),
         }
     }
@@ -403,19 +410,34 @@ impl Names {
         Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
     }
 
+    /// True for a view whose query the `rupg` crates would show with wrong types or operators.
+    fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
+        let mut display = Display::new(self, &facts.schemas);
+        if !display.is_needed() {
+            return Ok(false);
+        }
+        let Some(query) = view_query(&Here::naming(facts, self), view)? else { return Ok(false) };
+        let mut prepared = query.clone();
+        display.query(&mut prepared);
+        Ok(prepared != query)
+    }
+
     /// The query of a view, with the names of `now`.
     fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
         let Some(mut query) = view_query(&Here::naming(facts, self), oid)? else { return Ok(None) };
+        let mut display = Display::new(now, &facts.schemas);
+        display.query(&mut query);
+        let now = display.finish()?;
         // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());
         }
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
-        let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, now))?;
-        Ok(text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| query.to_owned()))
+        let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, &now))?;
+        Ok(text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| tidied(query)))
     }
 
     /// The same names after ALTER TABLE.

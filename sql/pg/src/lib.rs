@@ -13,7 +13,7 @@
 //!
 //! ```text
 //!   run  locks  settle  triggers  computation  families     statements over rows
-//!   io  tables  definitions                                 values and objects outside of statements
+//!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  objects  system_rows                          parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
@@ -41,6 +41,7 @@ pub mod cursor;
 pub mod databases;
 pub mod datetime;
 pub mod definitions;
+mod display;
 pub mod domains;
 pub mod extensions;
 pub mod facts;

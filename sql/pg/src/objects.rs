@@ -12,7 +12,7 @@ use rupg_catalog::{
     Catalog, Function, Operator, PG_CONSTRAINT, RangePart, RelKind, Relation, Rule, Schema, Trigger, Type,
 };
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::{Lexer, nodes::Node, token};
+use rupg_sql::{Lexer, nodes::{ConstrType, Node}, token};
 use rupg_types::oid;
 
 use crate::{
@@ -317,17 +317,19 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 impl Names {
     /// Makes an object again from its statements, which were said with these schemas in the search path.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
+        let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
+        self.add_parsed(id, parsed.into_iter().flatten(), path)
+    }
+
+    fn add_parsed(&mut self, id: u32, statements: impl IntoIterator<Item = Parsed>, path: &[String]) -> Result<()> {
         let facts = Facts { schemas: path.to_vec(), ..Facts::default() };
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
-        for text in statements {
-            for parsed in parse(text)? {
+        for parsed in statements {
                 let before = Arc::clone(self.catalog());
                 self.run(&parsed, &facts)?;
-                check_confined(id, &before, self.catalog())?;
-            }
-        }
-        // See `privileges`.
+                check_confined(id, &before, self.catalog())?; }
+// See `privileges`.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -336,7 +338,16 @@ impl Names {
         Ok(())
     }
 
-    /// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
+    /// Makes a domain again without its DEFAULT, which may name a sequence that these names lack.
+    pub fn add_bare_domain(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
+        let mut parsed = parse(&statements.join("\n;"))?;
+        if let Some(Parsed { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
+            create.constraints.retain(|clause| !matches!(clause, Some(Node::Constraint(clause)) if clause.contype == ConstrType::CONSTR_DEFAULT));
+        }
+        self.add_parsed(id, parsed, path)
+    }
+
+/// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
     pub fn define(&mut self, parsed: &Parsed, id: u32, facts: &Facts) -> Result<Defined> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
@@ -410,6 +421,7 @@ impl Names {
         drop(here);
         defined.result.map_err(fifteen::worded)?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
+        extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
         Ok(defined

@@ -12,7 +12,7 @@ use rupg_common::{Error, Result};
 use rupg_plpgsql::TriggerCall;
 use rupg_types::Value;
 
-use crate::{
+use crate::{extensions::base_type, fifteen, 
     Names,
     calls::{self, Calls},
     here::Here,
@@ -197,11 +197,12 @@ impl Firing {
         };
         let mut triggers: Vec<&Trigger> = names.triggers_at(&self.event, self.timing).filter(is_on).collect();
         triggers.sort_by(|a, b| a.name.cmp(&b.name));
-        let conditions = triggers
+        let mut conditions = triggers
             .iter()
             .map(|trigger| rupg_analyze::trigger_when(&here, trigger.oid))
             .collect::<Result<Vec<_>>>()?;
-        let or_nulls =
+        conditions.iter_mut().flatten().try_for_each(|(_, condition)| base_type::prepare(condition, names.catalog()))?;
+let or_nulls =
             |row: &Option<Vec<Value>>| row.clone().unwrap_or_else(|| vec![Value::Null; relation.columns.len()]);
         let decides = matches!(self.timing, Timing::BeforeRow | Timing::InsteadOfRow);
         let one = |mut row: OldAndNew| {
@@ -270,6 +271,6 @@ impl Firing {
         let tables =
             [&trigger.old_table, &trigger.new_table].into_iter().zip(&self.transition).filter_map(table).collect();
         let scope = TriggerScope { depth: here.trigger_scope().depth + 1, tables };
-        here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call)))
+        here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call))).map_err(fifteen::worded)
     }
 }

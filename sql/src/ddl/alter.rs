@@ -229,7 +229,11 @@ impl Altering<'_> {
             (Some(source), _) => Some(source),
             // The domain's default and constraints apply to each row.
             (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
-                let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
+                let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
+    if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
+        return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
+    }
+    let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
                 Some(Source::Computed(Scalar::General(Arc::new(default))))
             }
             (None, None) => None,

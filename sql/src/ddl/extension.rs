@@ -184,6 +184,7 @@ async fn drop(
         };
         let members: Vec<Object> =
             pending.catalog.objects().filter(|known| known.extension == Some(extension.id)).cloned().collect();
+        check_columns(&pending.catalog, &members, (name, cascade))?;
         for member in &members {
             pending.put_object(Arc::new(ObjectDescriptor { extension: None, ..(**member).clone() }));
             // The extension's owner drops the members.
@@ -193,7 +194,9 @@ async fn drop(
         for member in members.iter().rev() {
             notices.extend(drop_indexes(pending, member, (name, cascade))?);
             let statement = format!("{}{}", dropping(member, pending)?, if cascade { " CASCADE" } else { "" });
-            let gone = Box::pin(object::define(gateway, pending, &statement, facts)).await;
+            // The statement names the extension's types without their schema.
+            let facts = pg::Facts { schemas: member.path.clone(), ..facts.clone() };
+            let gone = Box::pin(object::define(gateway, pending, &statement, &facts)).await;
             notices.extend(gone.map_err(|error| match error.sqlstate {
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
                     error.with_message(format!("cannot drop extension {name} because other objects depend on it"))
@@ -204,6 +207,27 @@ async fn drop(
         pending.drop_object(extension.id);
     }
     Ok(notices)
+}
+
+/// Refuses to drop an extension whose types have columns: 2BP01, and 0A000 with CASCADE.
+fn check_columns(catalog: &CatalogSnapshot, members: &[Object], (extension, cascade): (&str, bool)) -> SqlResult<()> {
+    let mut lines = Vec::new();
+    for table in catalog.tables() {
+        for (_, column) in table.visible() {
+            let of = column.column_type.pg_type;
+            if members.iter().any(|member| pg::oids::object_of(of.oid()) == Some(member.id)) {
+                lines.push((
+                    format!("column {} of table {}", column.name, table.name),
+                    format!("type {}", of.sql_name()),
+                ));
+            }
+        }
+    }
+    match lines.first() {
+        None => Ok(()),
+        Some((column, _)) if cascade => Err(SqlError::unsupported(format!("CASCADE to {column}"))),
+        Some(_) => Err(constraint::depended_on(&format!("extension {extension}"), &lines)),
+    }
 }
 
 /// Drops indexes that have an operator class. 2BP01 when they may not go.
@@ -234,7 +258,7 @@ fn drop_indexes(
 }
 
 /// The access method of an operator class.
-fn method_of(class: &ObjectDescriptor) -> &str {
+pub(super) fn method_of(class: &ObjectDescriptor) -> &str {
     let text = class.statements.first().map_or("", String::as_str);
     text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
 }
@@ -245,7 +269,12 @@ fn dropping(object: &ObjectDescriptor, pending: &Pending) -> SqlResult<String> {
     if object.kind == ObjectKind::OperatorClass {
         return Ok(format!("DROP OPERATOR FAMILY {schema}.{} USING {}", object.name, method_of(object)));
     }
+    if object.kind == ObjectKind::Type {
+        return Ok(format!("DROP TYPE {schema}.{}", object.name));
+    }
     let signature = names::about(object.id, &pending.catalog)?.signature(object.id).unwrap_or_default();
-    let kind = if object.kind == ObjectKind::Operator { "OPERATOR" } else { "FUNCTION" };
+    // The second word of CREATE FUNCTION, CREATE AGGREGATE or CREATE OPERATOR.
+    let kind = object.statements.first().and_then(|text| text.split_whitespace().nth(1));
+    let kind = kind.filter(|kind| matches!(*kind, "AGGREGATE" | "OPERATOR")).unwrap_or("FUNCTION");
     Ok(format!("DROP {kind} {schema}.{signature}"))
 }

@@ -35,7 +35,7 @@ fn speaks_of(word: &str, kind: ObjectKind) -> bool {
     let word = word.strip_prefix("to_").unwrap_or(word);
     match kind {
         ObjectKind::Type => matches!(word, "regtype" | "regclass" | "format_type"),
-        ObjectKind::Function => word.starts_with("regproc"),
+        ObjectKind::Function => word.starts_with("regproc") || matches!(word, "typsend" | "typoutput"),
         ObjectKind::Operator => word.starts_with("regoper"),
         ObjectKind::Schema => word == "regnamespace",
         _ => false,
@@ -194,7 +194,7 @@ impl<'a> Wanted<'a> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
         }
-        self.texts.extend(table.expressions().map(str::to_owned));
+        self.texts.extend(table.expressions().chain(table.named_types()).map(str::to_owned));
     }
 
     fn by_id(&mut self, id: u32) {

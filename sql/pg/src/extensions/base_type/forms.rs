@@ -1,0 +1,142 @@
+//! Text and binary forms of base types, also inside of arrays and rows.
+
+use std::borrow::Cow;
+
+use rupg_catalog::{Column, FIRST_NORMAL_OID};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_types::{Array, Record, Recv, Value, oid};
+
+use super::{BaseType, below, element, is_distinct, within};
+
+/// Changes one value of a base type, which is given as its output. `None` leaves the value and its type.
+pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
+
+/// Changes each value of a base type inside of a value. `field` gives the new type of a row's field.
+pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
+    match value {
+        Value::Text(text) => {
+            if let Some(new) = below(of).map(|(_, base)| change(base, text)).transpose()?.flatten() {
+                *value = new;
+            }
+        }
+        Value::Array(array) => {
+            let of = element(of).unwrap_or_default();
+            array.values.iter_mut().flatten().try_for_each(|value| change_each(of, value, change, field))?;
+        }
+        Value::Record(record) => {
+            for (of, value) in record.types.iter_mut().zip(&mut record.values) {
+                change_each(*of, value, change, field)?;
+                *of = field(*of);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Refuses a value, or an array of values, that does not fit a type modifier.
+pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
+    let check = |base: &BaseType, text: &str| match &base.modifier {
+        Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
+        _ => Ok(None),
+    };
+    change_each(of, &mut value, &check, |of| of)?;
+    Ok(value)
+}
+
+/// The input function of any type.
+pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
+    if !needs_own_input(of, session) {
+        return rupg_func::input(of, text, type_mod, session);
+    }
+    let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
+    if let Some((_, base)) = below(of) {
+        return fit(of, Value::Text((base.input)(text)?), type_mod);
+    }
+    if let Some(element) = element(of) {
+        let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
+        return array_of(texts, |item| input(element, &item, type_mod, session));
+    }
+    let types: Vec<u32> = fields(of, session).map(|field| field.ty).collect();
+    let texts = split_row(text).filter(|texts| texts.len() == types.len()).ok_or_else(|| {
+        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
+    })?;
+    let values = fields(of, session)
+        .zip(texts)
+        .map(|(field, text)| text.map_or(Ok(Value::Null), |text| input(field.ty, &text, field.typmod, session)));
+    Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
+}
+
+/// The fields of a composite type; none for another type.
+fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
+    let row = rupg_analyze::types::row(rupg_func::base_type(of));
+    let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
+    relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
+}
+
+/// True for a type that contains a base type which is no text.
+fn needs_own_input(of: u32, session: &dyn Session) -> bool {
+    of >= FIRST_NORMAL_OID
+        && (is_distinct(of)
+            || element(of).is_some_and(|element| needs_own_input(element, session))
+            || fields(of, session).any(|field| needs_own_input(field.ty, session)))
+}
+
+/// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
+fn split_row(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
+    let (mut fields, mut is_quoted) = (vec![None::<String>], false);
+    loop {
+        match rest.next()? {
+            ')' if !is_quoted => return rest.next().is_none().then_some(fields),
+            ',' if !is_quoted => fields.push(None),
+            letter => {
+                let field = fields.last_mut()?.get_or_insert_default();
+                match letter {
+                    '\\' => field.push(rest.next()?),
+                    '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
+                    _ => field.push(letter),
+                }
+            }
+        }
+    }
+}
+
+fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {
+    let values = array.values.into_iter().map(|item| item.map(&read).transpose()).collect::<Result<_>>()?;
+    Ok(Value::Array(Box::new(Array { dims: array.dims, values })))
+}
+
+/// The receive function of a base type or of its arrays; `None` for another type.
+pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
+    let (_, base) = within(of)?;
+    let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
+    let value = match element(of) {
+        None => one(bytes),
+        Some(element) => {
+            whole(bytes, |bytes| array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one))
+        }
+    };
+    Some(value.and_then(|value| fit(of, value, type_mod)))
+}
+
+/// Reads a value. 22P03 when bytes are left over.
+fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
+    let mut bytes = Recv::new(bytes);
+    let value = read(&mut bytes)?;
+    match bytes.remaining() {
+        0 => Ok(value),
+        _ => Err(Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")),
+    }
+}
+
+/// A value in which the values of base types are their binary forms, which the crates send as they are.
+pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
+    if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
+        return Ok(Cow::Borrowed(value));
+    }
+    let mut value = value.clone();
+    change_each(of, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |of| of)?;
+    Ok(Cow::Owned(value))
+}
