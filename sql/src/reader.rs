@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::query::profile::Profile;
+
 /// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
 ///
 /// A table that this very transaction created, truncated or rebuilt is filled outside of the transaction's buffer,
@@ -10,12 +12,21 @@ use std::sync::Arc;
 pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
+    profile: Option<Arc<Profile>>,
 }
 
 impl Reader {
     /// Reads everything through `main`.
     pub fn new(main: kv::Txn) -> Self {
-        Reader { main, unpublished: None }
+        Reader { main, unpublished: None, profile: None }
+    }
+    /// Records what is read, for EXPLAIN ANALYZE.
+    pub fn with_profile(self, profile: Option<Arc<Profile>>) -> Self {
+        Reader { profile, ..self }
+    }
+    /// Where reads are recorded.
+    pub fn profile(&self) -> Option<&Profile> {
+        self.profile.as_deref()
     }
     /// Reads the tables with these storage ids through `txn`.
     pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
@@ -35,12 +46,16 @@ impl Reader {
     }
     /// The same transactions, published tables at a fresh snapshot.
     pub fn at_fresh_snapshot(&self) -> Self {
-        Reader { main: self.main.at_fresh_snapshot(), unpublished: self.unpublished.clone() }
+        Reader {
+            main: self.main.at_fresh_snapshot(),
+            unpublished: self.unpublished.clone(),
+            profile: self.profile.clone(),
+        }
     }
     /// For what a statement reads that writes meanwhile: it sees what was written before now, once [`Reader::detach`] was called.
     pub fn as_statement(&self) -> Self {
         let unpublished = self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), txn.as_statement()));
-        Reader { main: self.main.as_statement(), unpublished }
+        Reader { main: self.main.as_statement(), unpublished, profile: self.profile.clone() }
     }
     /// What is written through other handles from now on is not seen here.
     pub async fn detach(&self) -> Result<(), kv::Error> {

@@ -114,7 +114,7 @@ impl Statement {
         analyse: impl FnOnce(&Here<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let here = Here::naming(facts, names);
-        let mut query = analyse(&here).map_err(fifteen::worded)?;
+        let query = analyse(&here).map_err(fifteen::worded)?;
         // Queries of system views are of that later version.
         let is_said = |oid: u32| {
             let name = rupg_pgcatalog::builtin::proc_by_oid(oid).map_or("", |row| row.name);
@@ -130,14 +130,21 @@ impl Statement {
     }
 
     /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
-    pub(crate) fn settled_on(mut query: Query, names: &Arc<Names>, here: &Here<'_>, declared: Option<&[u32]>) -> Result<Self> {
+    pub(crate) fn settled_on(
+        mut query: Query,
+        names: &Arc<Names>,
+        here: &Here<'_>,
+        declared: Option<&[u32]>,
+    ) -> Result<Self> {
         let mut refusal = None;
         if let Some(authority) = here.authority() {
             privileges::check_schemas(&query, &*authority)?;
             row_security::apply(&mut query, here, names, &*authority)?;
             refusal = privileges::check(&query, names, &*authority).err();
         }
-        query.perms.clear();base_type::retype(&mut query, names.catalog(), declared); base_type::lower(&mut query, names.catalog())?;
+        query.perms.clear();
+        base_type::retype(&mut query, names.catalog(), declared);
+        base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);

@@ -44,8 +44,11 @@ impl Functions for Users {
             return values;
         }
         let calls = Calls::new(here)?;
-        called(here, function, || match calls.catalog().function(function).map(|known| known.lang) {
-            Some(SQL) => values_of_sql(&calls, function, (types, gives), arguments),
+        called(here, function, || match calls.catalog().function(function) {
+            Some(code) if object_of(function) == Some(INLINE_CODE) => {
+                rupg_plpgsql::inline(&calls, &code.src).map(|()| vec![Value::Null])
+            }
+            Some(known) if known.lang == SQL => values_of_sql(&calls, function, (types, gives), arguments),
             _ => rupg_plpgsql::call(&calls, function, types, gives, arguments),
         })
     }

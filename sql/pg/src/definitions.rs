@@ -568,7 +568,10 @@ impl Names {
     /// Ids of the objects that are made of others of these which have another name in `now`.
     pub fn users_of_renamed(&self, changed: &[u32], now: &Names) -> Vec<u32> {
         let named = |object: Object| (object.schema, object.name);
-        let is_renamed = |id: &u32| self.object(*id).map(named) != now.object(*id).map(named);
+        let is_renamed = |id: &u32| {
+            self.object(*id).map(named) != now.object(*id).map(named)
+                || !now.columns_of_view(*id).starts_with(&self.columns_of_view(*id))
+        };
         let renamed: Vec<u32> = changed.iter().copied().filter(is_renamed).collect();
         let uses = |row: &&rupg_catalog::Depend| object_of(row.referenced.oid).is_some_and(|id| renamed.contains(&id));
         self.users(uses).into_iter().filter(|id| !changed.contains(id)).collect()

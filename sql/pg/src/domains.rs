@@ -87,16 +87,43 @@ impl AlterDomain {
             }
             _ => return Ok(None),
         };
-        let mut parts = name.iter().rev().filter_map(|part| match part {
-            Some(Node::String(part)) => Some(part.to_string()),
-            _ => None,
-        });
-        let name = parts.next().unwrap_or_default();
-        Ok(Some(AlterDomain { name: (parts.next(), name), change }))
+        Ok(Some(AlterDomain { name: name_of(name), change }))
     }
 }
 
+fn name_of(parts: &[Option<Node>]) -> TableName {
+    let mut parts = parts
+        .iter()
+        .rev()
+        .filter_map(|part| if let Some(Node::String(part)) = part { Some(part.to_string()) } else { None });
+    let name = parts.next().unwrap_or_default();
+    (parts.next(), name)
+}
+
 impl Names {
+    /// A CREATE DOMAIN without a default over a domain with a default, with that default. The analyser does not copy it.
+    pub(crate) fn with_base_default(&self, statement: &Node, facts: &Facts) -> Option<Node> {
+        let Node::CreateDomainStmt(create) = statement else { return None };
+        let is_default =
+            |clause: &Node| matches!(clause, Node::Constraint(clause) if clause.contype == ConstrType::CONSTR_DEFAULT);
+        let base = create
+            .typeName
+            .as_ref()
+            .filter(|base| base.arrayBounds.is_empty() && !create.constraints.iter().flatten().any(is_default))?;
+        let ((schema, name), here) = (name_of(&base.names), Here::naming(facts, self));
+        let within = |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&here, schema)?, &name);
+        let base = schema.as_ref().map_or_else(|| facts.schemas.iter().find_map(within), within)?;
+        let default = self.shown_expression(base.domain.as_ref()?.default.as_ref()?, 0, &[]).ok()?.plain;
+        let Node::CreateDomainStmt(other) =
+            parse(&format!("CREATE DOMAIN d AS t DEFAULT ({default})")).ok()?.pop()?.node
+        else {
+            return None;
+        };
+        let mut create = create.clone();
+        create.constraints.extend(other.constraints);
+        Some(Node::CreateDomainStmt(create))
+    }
+
     /// What follows the name in the CREATE DOMAIN of object `id` after a change. 42809 for another type; 42704 and 42710 for constraints.
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
         const FORMAT_TYPE: u32 = 1081;

@@ -214,6 +214,13 @@ impl<'a> Here<'a> {
     pub(crate) fn trigger_scope(&self) -> TriggerScope {
         self.calls.scope.borrow().clone().unwrap_or_else(|| self.host.trigger_scope())
     }
+    /// A view or a policy reads a relation of this name. The analyser would give it a transition table in that relation's place.
+    pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
+        let Some(catalog) = self.names().map(Names::catalog) else { return false };
+        let mut read = catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
+        name.starts_with("pg_")
+            || read.any(|row| catalog.relation(row.referenced.oid).is_some_and(|relation| relation.name == name))
+    }
     pub(crate) fn in_scope<T>(&self, scope: TriggerScope, body: impl FnOnce() -> T) -> T {
         let outer = self.calls.scope.replace(Some(scope));
         let result = body();
@@ -393,7 +400,11 @@ impl rupg_analyze::Env for Here<'_> {
         self.names().map(|names| &**names.catalog())
     }
     fn transition_table(&self, name: &str) -> Option<u32> {
-        self.trigger_scope().tables.iter().find(|table| table.name == name).map(|table| table.relation)
+        self.trigger_scope()
+            .tables
+            .iter()
+            .find(|table| table.name == name && !self.is_read_by_view(name))
+            .map(|table| table.relation)
     }
     /// Reports mistakes in the body's text. A name that is unknown here may be known when the function runs.
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
@@ -416,6 +427,9 @@ impl rupg_analyze::Env for Here<'_> {
     }
     fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
         rupg_exec::evaluate(expr, self)
+    }
+    fn deparse_constant(&self, text: &str) -> Result<String> {
+        rupg_func::deparse_constant(text, self)
     }
     fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
         rupg_func::compare(oid, a, oid, b)

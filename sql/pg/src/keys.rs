@@ -113,7 +113,7 @@ fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
 }
 
 /// The output of a numeric or of `jsonb` without zeros at the end of fractions.
-fn without_zeros(text: &str) -> String {
+pub(crate) fn without_zeros(text: &str) -> String {
     let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
     while let Some(letter) = rest.next() {
         out.push(letter);

@@ -12,7 +12,7 @@
 //! Modules import downwards only, which a test checks:
 //!
 //! ```text
-//!   run  locks  settle  triggers  computation  families     statements over rows
+//!   run  locks  settle  triggers  computation  probes       statements over rows
 //!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  objects  system_rows                          parsed → analysed; CREATE, ALTER, DROP
@@ -68,6 +68,7 @@ pub mod own;
 pub mod parsed;
 pub mod policy;
 mod privileges;
+pub mod probes;
 pub mod refcursors;
 pub mod relations;
 pub mod role;
@@ -83,6 +84,7 @@ pub mod statement;
 pub mod system;
 pub mod system_rows;
 mod tables;
+pub mod terms;
 pub mod tree;
 mod trigger_functions;
 pub mod triggers;

@@ -12,7 +12,11 @@ use rupg_catalog::{
     Catalog, Function, Operator, PG_CONSTRAINT, RangePart, RelKind, Relation, Rule, Schema, Trigger, Type,
 };
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::{Lexer, nodes::{ConstrType, Node}, token};
+use rupg_sql::{
+    Lexer,
+    nodes::{ConstrType, Node},
+    token,
+};
 use rupg_types::oid;
 
 use crate::{
@@ -326,10 +330,11 @@ impl Names {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for parsed in statements {
-                let before = Arc::clone(self.catalog());
-                self.run(&parsed, &facts)?;
-                check_confined(id, &before, self.catalog())?; }
-// See `privileges`.
+            let before = Arc::clone(self.catalog());
+            self.run(&parsed, &facts)?;
+            check_confined(id, &before, self.catalog())?;
+        }
+        // See `privileges`.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -347,7 +352,7 @@ impl Names {
         self.add_parsed(id, parsed, path)
     }
 
-/// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
+    /// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
     pub fn define(&mut self, parsed: &Parsed, id: u32, facts: &Facts) -> Result<Defined> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
@@ -378,7 +383,9 @@ impl Names {
         let Node::CreateStmt(create) = &mut parsed.node else { return None };
         // The names know no temporary tables.
         create.relation.as_mut()?.relpersistence = b'p';
-        self.clone().run(&parsed, facts).err()
+        let mut names = self.clone();
+        facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
+        names.run(&parsed, facts).err()
     }
 
     /// Makes a function of a DO statement's code; the statement that calls it.
@@ -416,7 +423,8 @@ impl Names {
         let mut changed = Catalog::clone(self.catalog());
         let here = Here::naming(facts, self);
         let linked = extensions::linked(&parsed.node);
-        let node = linked.as_ref().map_or(&parsed.node, |linked| &linked.node);
+        let with_default = self.with_base_default(&parsed.node, facts);
+        let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let defined = rupg_analyze::define(node, parsed.text(), &here, &mut changed, OWNER);
         drop(here);
         defined.result.map_err(fifteen::worded)?;

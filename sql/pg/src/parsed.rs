@@ -75,6 +75,29 @@ impl Parsed {
         matches!(self.node, Node::CallStmt(_))
     }
 
+    /// The statement makes, replaces or comments on one object, and changes no object that it does not name.
+    pub fn stands_alone(&self) -> bool {
+        use rupg_sql::nodes::ObjectType;
+        match &self.node {
+            Node::CommentStmt(comment) => matches!(
+                comment.objtype,
+                ObjectType::OBJECT_TABLE
+                    | ObjectType::OBJECT_COLUMN
+                    | ObjectType::OBJECT_VIEW
+                    | ObjectType::OBJECT_FUNCTION
+            ),
+            node => matches!(
+                node,
+                Node::ViewStmt(_)
+                    | Node::CreateFunctionStmt(_)
+                    | Node::CreateTrigStmt(_)
+                    | Node::CreateSchemaStmt(_)
+                    | Node::CreateEnumStmt(_)
+                    | Node::AlterEnumStmt(_)
+            ),
+        }
+    }
+
     /// ALTER TYPE … RENAME VALUE.
     pub fn renames_label(&self) -> bool {
         matches!(&self.node, Node::AlterEnumStmt(alter) if alter.oldVal.is_some())

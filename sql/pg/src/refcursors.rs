@@ -109,7 +109,7 @@ impl RefCursors {
         let row = |number: i64| cursor.rows.get(usize::try_from(number - 1).ok()?).cloned();
         Ok(match motion {
             Motion::By(1..) => (from + 1..=cursor.at).filter_map(row).collect(),
-            Motion::By(..0) => (cursor.at..from).rev().filter_map(row).collect(),
+            Motion::By(..=-1) => (cursor.at..from).rev().filter_map(row).collect(),
             _ => row(cursor.at).into_iter().collect(),
         })
     }

@@ -19,6 +19,13 @@ use crate::{
     walk::{clauses, row_checks},
 };
 
+/// The value of an expression that reads no row. `None` if it fails.
+pub(crate) fn value_of(expr: &rupg_analyze::Expr, parameters: &[Value], here: &Here<'_>) -> Option<Value> {
+    let target = Target { name: String::new(), expr: expr.clone(), origin: None, junk: false };
+    let plan = rupg_exec::prepare(Query { targets: vec![target], ..Query::default() }, here).ok()?;
+    plan.run_unchecked(parameters, here).ok()?.pop()?.pop()
+}
+
 impl Statement {
     /// The rows of a query.
     pub fn run(&self, run: &Run, tables: &Tables) -> Result<Rows> {
@@ -162,10 +169,8 @@ impl Statement {
         let here = calls::running(&run.facts, &self.names, &*run.host, &tables);
         for (_, source) in scans.iter_mut().flat_map(|scan| &mut scan.equal) {
             let Source::Computed(expr) = source else { continue };
-            let target = Target { name: String::new(), expr: (**expr).clone(), origin: None, junk: false };
-            let plan = rupg_exec::prepare(Query { targets: vec![target], ..Query::default() }, &here);
-            if let Ok(rows) = plan.and_then(|plan| plan.run_unchecked(&run.parameters, &here)) {
-                *source = Source::Values(expr.ty, rows.concat());
+            if let Some(value) = value_of(expr, &run.parameters, &here) {
+                *source = Source::Values(expr.ty, vec![value]);
             }
         }
     }

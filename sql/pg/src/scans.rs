@@ -4,7 +4,7 @@
 //!   SELECT … FROM a JOIN b ON b.k = a.x WHERE a.id = $1      a: id = $1      b: k = any x of a's rows
 //! ```
 //!
-//! Only equality counts: it is never true of a NULL, so a row that fails it in WHERE is no matter on whichever side of a join its table
+//! Of the conditions between tables only equality counts: it is never true of a NULL, so a row that fails it in WHERE is no matter on whichever side of a join its table
 //! stands. The engine looks at all conditions again; what is not understood here costs time, never a row.
 
 use rupg_analyze::{BoolOp, Expr, ExprKind, FromItem, FuncForm, JoinKind, Query, SubLinkKind, Var};
@@ -12,7 +12,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use crate::{
-extensions::base_type::{self, keyed},
+    extensions::base_type::{self, keyed},
     oids::is_system,
     statement::Statement,
     system,
@@ -30,6 +30,8 @@ pub struct Scan {
     pub only: bool,
     /// Columns, from 0, of which only rows with one of these values count.
     pub equal: Vec<(usize, Source)>,
+    /// The conditions on this table alone that every row of the result meets. [`Statement::probe`] reads them.
+    pub conditions: Vec<Expr>,
 }
 
 /// Values that a column is compared with.
@@ -80,6 +82,8 @@ struct Walk {
     levels: Vec<Vec<Option<usize>>>,
     /// The gates among the relations of the query whose conditions are being read.
     gates: Vec<usize>,
+    /// The relations of that query that an outer join may fill with NULLs. Such a row may meet a condition that the real row fails.
+    nullable: Vec<usize>,
 }
 
 impl Walk {
@@ -92,13 +96,20 @@ impl Walk {
                 && relation.values.is_none()
                 && relation.cte.is_none();
             own.push((plain && !given && relation.oid != 0).then(|| {
-                self.scans.push(Scan { table: relation.oid, only: relation.only, equal: Vec::new() });
+                self.scans.push(Scan {
+                    table: relation.oid,
+                    only: relation.only,
+                    equal: Vec::new(),
+                    conditions: Vec::new(),
+                });
                 self.scans.len() - 1
             }));
         }
         self.levels.push(own);
         let is_gate = |at: &usize| Gate::of(&FromItem::Relation(*at), &query.relations).is_some();
         self.gates = (0..query.relations.len()).filter(is_gate).collect();
+        self.nullable.clear();
+        query.from.iter().for_each(|item| nullable(item, &mut self.nullable));
         query.filter.iter().for_each(|filter| self.condition(filter, &|_| true));
         query.from.iter().for_each(|item| self.join(item));
         query.relations.iter().filter_map(|relation| relation.subquery.as_ref()).for_each(|inner| {
@@ -131,12 +142,21 @@ impl Walk {
         };
         let mut counted = Vec::new();
         side.iter().for_each(|side| relations(side, &mut counted));
+        // The join's own condition sees the real rows of a side that is one table.
+        let around = self.nullable.clone();
+        self.nullable.retain(|relation| counted != [*relation]);
         if let Some(on) = &join.on {
             self.condition(on, &|relation| side.is_none() || counted.contains(&relation));
         }
+        self.nullable = around;
     }
 
     fn condition(&mut self, expr: &Expr, counts: &dyn Fn(usize) -> bool) {
+        if let Some(scan) =
+            self.only_scan(expr, counts).filter(|_| !matches!(expr.kind, ExprKind::Bool(BoolOp::And, _)))
+        {
+            self.scans[scan].conditions.push(expr.clone());
+        }
         match &expr.kind {
             ExprKind::Bool(BoolOp::And, parts) => parts.iter().for_each(|part| self.condition(part, counts)),
             // A condition that waits for a barrier; the gate's column is false.
@@ -160,6 +180,16 @@ impl Walk {
             }
             _ => {}
         }
+    }
+
+    /// The scan of the one table whose columns a condition reads.
+    fn only_scan(&self, expr: &Expr, counts: &dyn Fn(usize) -> bool) -> Option<usize> {
+        let ExprKind::Var(first) = &expr.first_var()?.kind else { return None };
+        let is_other = |var: &Var, depth: usize| (var.relation, var.levels_up, depth) != (first.relation, 0, 0);
+        let other = expr
+            .find(0, &mut |expr, depth| matches!(&expr.kind, ExprKind::Var(var) if is_other(var, depth)).then_some(()));
+        let counts = other.is_none() && counts(first.relation) && !self.nullable.contains(&first.relation);
+        self.column(first).map(|(scan, _)| scan).filter(|scan| counts && !is_system(self.scans[*scan].table))
     }
 
     fn is_gate(&self, expr: &Expr) -> bool {
@@ -202,6 +232,17 @@ impl Walk {
     }
 }
 
+fn nullable(item: &FromItem, found: &mut Vec<usize>) {
+    let FromItem::Join(join) = item else { return };
+    for (side, kept_by) in [(&join.left, JoinKind::Left), (&join.right, JoinKind::Right)] {
+        if join.kind == JoinKind::Inner || join.kind == kept_by {
+            nullable(side, found)
+        } else {
+            relations(side, found)
+        }
+    }
+}
+
 fn relations(item: &FromItem, found: &mut Vec<usize>) {
     match item {
         FromItem::Relation(at) => found.push(*at),
@@ -213,7 +254,7 @@ fn relations(item: &FromItem, found: &mut Vec<usize>) {
 }
 
 /// The expression has one value during a run: `current_setting('app.tenant')::int`, `(SELECT auth.uid())`, `$1 + 1`.
-fn is_stable(expr: &Expr) -> bool {
+pub(crate) fn is_stable(expr: &Expr) -> bool {
     if let ExprKind::SubLink(link) = &expr.kind {
         let is_scalar = link.kind == SubLinkKind::Expr && link.query.relations.is_empty();
         return is_scalar && link.query.exprs().into_iter().all(is_stable);
@@ -248,12 +289,12 @@ fn is_equality(form: &FuncForm) -> bool {
     matches!(form, FuncForm::Operator(operator) if builtin::operator_by_oid(*operator).is_some_and(|row| row.name == "="))
 }
 
-fn is_equality_function(function: u32) -> bool {
+pub(crate) fn is_equality_function(function: u32) -> bool {
     builtin::operators().iter().any(|row| row.code == function && row.name == "=")
 }
 
 /// Equal values of the two types are found at the same place.
-fn alike(left: u32, right: u32) -> bool {
+pub(crate) fn alike(left: u32, right: u32) -> bool {
     let integer = |oid| matches!(oid, oid::INT2 | oid::INT4 | oid::INT8);
     let text = |oid| matches!(oid, oid::TEXT | oid::VARCHAR);
     let exact = matches!(left, oid::UUID | oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::BOOL | oid::BYTEA);
@@ -274,7 +315,7 @@ fn elements(list: &Expr, fits: impl Fn(u32) -> bool) -> Option<Source> {
         ExprKind::Const(Value::Array(array)) => {
             Some(Source::Values(element, array.values.iter().flatten().cloned().collect()))
         }
-        ExprKind::Array { elements, multidims: false, .. } if base_type::below(element).is_some() => {
+        ExprKind::Array { elements, multidims: false, .. } => {
             Some(Source::Values(element, elements.iter().map(|one| one.as_const().cloned()).collect::<Option<_>>()?))
         }
         ExprKind::Param(number) => Some(Source::Parameter(number - 1)),

@@ -12,13 +12,15 @@ use rupg_common::{Error, Result};
 use rupg_plpgsql::TriggerCall;
 use rupg_types::Value;
 
-use crate::{extensions::base_type, fifteen, 
+use crate::{
     Names,
     calls::{self, Calls},
+    extensions::base_type,
+    fifteen,
     here::Here,
     host::Run,
     oids::{PUBLIC, object_of, oid_of},
-    parsed::WriteKind,
+    parsed::{WriteKind, not_yet},
     statement::{Rows, Tables, TransitionTable, TriggerScope},
     trigger_functions,
 };
@@ -201,8 +203,11 @@ impl Firing {
             .iter()
             .map(|trigger| rupg_analyze::trigger_when(&here, trigger.oid))
             .collect::<Result<Vec<_>>>()?;
-        conditions.iter_mut().flatten().try_for_each(|(_, condition)| base_type::prepare(condition, names.catalog()))?;
-let or_nulls =
+        conditions
+            .iter_mut()
+            .flatten()
+            .try_for_each(|(_, condition)| base_type::prepare(condition, names.catalog()))?;
+        let or_nulls =
             |row: &Option<Vec<Value>>| row.clone().unwrap_or_else(|| vec![Value::Null; relation.columns.len()]);
         let decides = matches!(self.timing, Timing::BeforeRow | Timing::InsteadOfRow);
         let one = |mut row: OldAndNew| {
@@ -265,12 +270,16 @@ let or_nulls =
         if catalog.function(trigger.function).is_none_or(|function| function.lang != rupg_plpgsql::PLPGSQL_LANGUAGE) {
             return trigger_functions::call(here, call);
         }
+        if trigger.old_table.iter().chain(&trigger.new_table).any(|name| here.is_read_by_view(name)) {
+            return Err(not_yet("a transition table with the name of a relation that a view or a policy reads"));
+        }
         let table = |(name, rows): (&Option<String>, &Arc<Rows>)| {
             Some(TransitionTable { name: name.clone()?, relation: relation.oid, rows: Arc::clone(rows) })
         };
         let tables =
             [&trigger.old_table, &trigger.new_table].into_iter().zip(&self.transition).filter_map(table).collect();
         let scope = TriggerScope { depth: here.trigger_scope().depth + 1, tables };
-        here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call))).map_err(fifteen::worded)
+        here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call)))
+            .map_err(fifteen::worded)
     }
 }

@@ -41,9 +41,11 @@ impl Callable {
     }
 
     /// The functions and operators.
-pub fn objects(&self) -> &[Object] { &self.objects }
+    pub fn objects(&self) -> &[Object] {
+        &self.objects
+    }
 
-/// There are none.
+    /// There are none.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
@@ -52,8 +54,11 @@ pub fn objects(&self) -> &[Object] { &self.objects }
     pub fn names(&self) -> SqlResult<Names> {
         let mut names = Names::with_types(self.database);
         for object in &self.objects {
-// The constraint of a domain may call it too.
-if names.object(object.id).is_some() { continue; } names.add_schema(&object.schema)?;
+            // The constraint of a domain may call it too.
+            if names.object(object.id).is_some() {
+                continue;
+            }
+            names.add_schema(&object.schema)?;
             names.add_object(object.id, &object.statements, &object.path)?;
         }
         Ok(names)

@@ -185,7 +185,18 @@ impl IndexDescriptor {
     }
 }
 
-/// An index that no query reads. A unique one has entries, which say that no two rows have the same values.
+/// What the entries of a special index hold. Records have the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum Entries {
+    /// The index stands in the catalog only.
+    None = 0,
+    /// One entry for each row, with the values of the keys.
+    Values = 1,
+    /// One entry for each term of each key ([`pg::terms`]).
+    Terms = 2,
+}
+
+/// An index over expressions, over some rows only, or of another method than btree. Only the row engine reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecialIndex {
     /// Its identity, its oid in `pg_class`, and the index id in its keys.
@@ -202,9 +213,21 @@ pub struct SpecialIndex {
     pub predicate: Option<String>,
     /// As `pg_get_indexdef` shows it.
     pub definition: String,
+    /// What its entries hold.
+    pub entries: Entries,
+    /// As [`IndexDescriptor::public`].
+    pub public: bool,
+    /// As [`IndexDescriptor::only_pruned`].
+    pub only_pruned: bool,
 }
 
 impl SpecialIndex {
+    /// The index is in its table what `other` is in another table.
+    pub fn is_like(&self, other: &SpecialIndex) -> bool {
+        (self.unique, self.entries, &self.keys, &self.predicate)
+            == (other.unique, other.entries, &other.keys, &other.predicate)
+    }
+
     /// The statement that makes it on `table`, which may have had another name.
     pub fn statement(&self, table: &TableDescriptor) -> String {
         let what = self.definition.split_once(" USING ").map_or("btree ()", |(_, what)| what);
@@ -347,6 +370,15 @@ impl TableDescriptor {
             || self.indexes.iter().any(|index| index.constraint && index.name == name)
             || self.checks.iter().any(|check| check.name == name)
             || self.foreign_keys.iter().any(|key| key.name == name)
+    }
+    /// The secondary indexes of either kind that have entries: the id of each, and whether it is public.
+    pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {
+        let special = self.special_indexes.iter().filter(|index| index.entries != Entries::None);
+        self.indexes.iter().map(|index| (index.id, index.public)).chain(special.map(|index| (index.id, index.public)))
+    }
+    /// The table has a public index that is none of `other`'s.
+    pub fn has_index_beyond(&self, other: &TableDescriptor) -> bool {
+        self.stored_indexes().any(|own @ (_, public)| public && !other.stored_indexes().any(|known| known == own))
     }
     /// The secondary indexes that may be read.
     pub fn public_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {

@@ -9,8 +9,8 @@ use prost::Message;
 
 use super::{
     descriptor::{
-        CheckDescriptor, ColumnDescriptor, Identity, IndexColumn, IndexDescriptor, SpecialIndex, SpecialKey, Table,
-        TableDescriptor,
+        CheckDescriptor, ColumnDescriptor, Entries, Identity, IndexColumn, IndexDescriptor, SpecialIndex, SpecialKey,
+        Table, TableDescriptor,
     },
     family::{Family, FamilyRecord},
     foreign_key::{Deferral, ForeignKeyRecord},
@@ -145,6 +145,12 @@ struct SpecialRecord {
     predicate: Option<String>,
     #[prost(string, tag = "7")]
     definition: String,
+    #[prost(enumeration = "Entries", tag = "8")]
+    entries: i32,
+    #[prost(bool, tag = "9")]
+    building: bool,
+    #[prost(bool, tag = "10")]
+    only_pruned: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -164,22 +170,69 @@ impl From<&SpecialIndex> for SpecialRecord {
             type_oid: key.column_type.pg_type.oid(),
             type_mod: key.column_type.type_mod,
         };
-        let SpecialIndex { id, name, unique, nulls_distinct, keys, predicate, definition } = index.clone();
-        SpecialRecord { id, name, unique, nulls_distinct, keys: keys.iter().map(key).collect(), predicate, definition }
+        let SpecialIndex {
+            id,
+            name,
+            unique,
+            nulls_distinct,
+            keys,
+            predicate,
+            definition,
+            entries,
+            public,
+            only_pruned,
+        } = index.clone();
+        SpecialRecord {
+            id,
+            name,
+            unique,
+            nulls_distinct,
+            keys: keys.iter().map(key).collect(),
+            predicate,
+            definition,
+            entries: entries.into(),
+            building: !public,
+            only_pruned,
+        }
     }
 }
 
 impl TryFrom<SpecialRecord> for SpecialIndex {
     type Error = SqlError;
     fn try_from(record: SpecialRecord) -> SqlResult<Self> {
-        let SpecialRecord { id, name, unique, nulls_distinct, keys, predicate, definition } = record;
+        let SpecialRecord {
+            id,
+            name,
+            unique,
+            nulls_distinct,
+            keys,
+            predicate,
+            definition,
+            entries,
+            building,
+            only_pruned,
+        } = record;
         let key = |SpecialKeyRecord { expr, type_oid, type_mod }: SpecialKeyRecord| {
             let pg_type = PgType::from_oid(type_oid);
             let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
             Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod } })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
-        Ok(SpecialIndex { id, name, unique, nulls_distinct, keys, predicate, definition })
+        // A unique index had entries before records said so.
+        let entries = if unique { Ok(Entries::Values) } else { Entries::try_from(entries) };
+        let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
+        Ok(SpecialIndex {
+            id,
+            name,
+            unique,
+            nulls_distinct,
+            keys,
+            predicate,
+            definition,
+            entries,
+            public: !building,
+            only_pruned,
+        })
     }
 }
 
@@ -485,6 +538,9 @@ mod tests {
             keys: vec![SpecialKey { expr: "lower(k)".into(), column_type: PgType::Text.plain() }],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
+            entries: Entries::Values,
+            public: false,
+            only_pruned: true,
         }
     }
 

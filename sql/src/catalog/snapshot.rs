@@ -11,7 +11,7 @@ use proto::Timestamp;
 use super::{
     callable::Callable,
     database::FIRST,
-    descriptor::{IndexDescriptor, PUBLIC_SCHEMA, Table, TableDescriptor},
+    descriptor::{PUBLIC_SCHEMA, Table, TableDescriptor},
     foreign_key::{Action, ForeignKeyDescriptor},
     object::Object,
     protection::{Policy, Protection, ProtectionKey, Protections},
@@ -496,12 +496,8 @@ impl CatalogSnapshot {
         self.made_by.extend(self.by_id.keys().filter(|id| !older.by_id.contains_key(id)).map(|id| (*id, ts)));
         self.made_by.retain(|id, _| self.by_id.contains_key(id));
         self.usable_from = older.usable_from.clone();
-        let indexed = |id: &u32| {
-            let known = |index: &IndexDescriptor| {
-                older.by_id(*id).is_some_and(|table| table.public_indexes().any(|known| known.id == index.id))
-            };
-            self.by_id(*id).is_some_and(|table| !table.public_indexes().all(known))
-        };
+        let indexed =
+            |id: &u32| self.by_id(*id).zip(older.by_id(*id)).is_some_and(|(new, old)| new.has_index_beyond(old));
         let anew = changed.iter().filter(|(id, change)| *change == Change::Rows || indexed(id));
         let anew: Vec<u32> = anew.map(|(id, _)| *id).collect();
         self.usable_from.extend(anew.into_iter().map(|id| (id, ts)));
@@ -534,26 +530,20 @@ pub enum Change {
 
 impl Change {
     fn between(old: &TableDescriptor, new: &TableDescriptor) -> Self {
-        let found_by = |table: &TableDescriptor, by: u32| table.public_indexes().any(|index| index.id == by);
         let same_place = old.storage_id == new.storage_id && old.family.has_same_rows(&new.family);
         let same_rows = same_place && old.columns == new.columns && old.key == new.key;
-        if !same_rows || old.public_indexes().any(|index| !found_by(new, index.id)) {
+        if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
         // Those who do not know one that is not public are waited for before it counts, and those who still know one that is gone before its
         // entries are deleted.
-        let is_known = |index: &IndexDescriptor| old.indexes.iter().any(|known| known.id == index.id);
-        let indexes_kept = new.indexes.iter().all(|index| !index.public || is_known(index));
+        let indexes_kept =
+            new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {
             let validated = |key: &ForeignKeyDescriptor| ForeignKeyDescriptor { validated: true, ..key.clone() };
             table.foreign_keys.iter().map(validated).collect::<Vec<_>>()
         };
-        let unique = |table: &TableDescriptor| {
-            let special = table.special_indexes.iter().filter(|index| index.unique);
-            special.cloned().collect::<Vec<_>>()
-        };
         let kept = indexes_kept
-            && unique(old) == unique(new)
             && old.checks.iter().map(|check| &check.expr).eq(new.checks.iter().map(|check| &check.expr))
             && old.family.referrers == new.family.referrers;
         if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }

@@ -14,11 +14,19 @@
 //!   guard  keyspace ‖ storage id ‖ index id ‖ 03 ‖ the index's columns     beside the entries of an index that may be deferred: never has
 //!                                                                          a value, is locked by who looks how many rows have these
 //! ```
+//!
+//! The columns of a special index are the values of its expressions. Those of an inverted index are the key's number and one of its terms.
 
-use std::sync::{Arc, LazyLock};
+use std::{
+    num::NonZeroUsize,
+    sync::{Arc, LazyLock, Weak},
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::sql::sqlparser::ast::Expr;
+use lru::LruCache;
+use parking_lot::Mutex;
+use pg::probes::IndexDefinition;
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
@@ -30,21 +38,26 @@ use super::{
 };
 use crate::{
     catalog::{
-        TableDescriptor,
-        descriptor::{IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex, SpecialKey},
+        Table, TableDescriptor,
+        descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
         foreign_key::Deferral,
     },
-    ddl::check::parsed,
+    ddl::check::{self, parsed},
     error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
+    name::quoted,
     row_engine::Expression,
-    types::{Datum, FormatSettings},
+    types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 
 /// The format of an entry's value.
 const VERSION: u8 = 1;
 /// What a guard has before its columns, of which the first begins with another byte.
 const GUARD: u8 = 3;
+/// Characters of a text that a special index keeps, unless it is unique. Its readers check the rows themselves.
+const KEPT_CHARACTERS: usize = 200;
+/// Tables whose special indexes stay compiled.
+const COMPILED_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 
 /// What the keys of an index consist of, up to where the row key may follow.
 #[derive(Clone, Debug)]
@@ -123,32 +136,80 @@ pub struct IndexCodec {
     /// The index. The columns of one over expressions are those of a row of their values.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
-    computed: Option<Arc<Computed>>,
+    /// The error says why the expressions do not compile any more.
+    computed: Option<Arc<SqlResult<Computed>>>,
 }
 
-/// What a special index has of a row. `None`: it does not compile any more.
+/// The compiled expressions of a special index.
 #[derive(Debug)]
 struct Computed {
-    keys: Vec<Option<Scalar>>,
-    predicate: Option<Option<Scalar>>,
+    keys: Vec<(Scalar, ColumnType)>,
+    predicate: Option<Scalar>,
     labels: Vec<String>,
+    inverted: bool,
+    /// `None` if an expression is not immutable.
+    definition: Option<IndexDefinition>,
+    calls_users: bool,
 }
 
 static SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
 
+/// The weak pointer keeps the descriptor's address from being used again.
+type Compiled = (Weak<TableDescriptor>, Vec<Arc<IndexCodec>>);
+
+/// By the addresses of the descriptors.
+static COMPILED: LazyLock<Mutex<LruCache<usize, Compiled>>> =
+    LazyLock::new(|| Mutex::new(LruCache::new(COMPILED_TABLES)));
+
 impl Computed {
-    /// The values of a row; `None` when the index does not have it.
-    fn of(&self, row: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
-        let env = Env { row, params: &[], now_us: 0, settings: &SETTINGS };
-        let known = |scalar: &Option<Scalar>| {
-            scalar.clone().ok_or_else(|| SqlError::internal("an expression of an index does not compile"))
-        };
-        if let Some(predicate) = &self.predicate
-            && known(predicate)?.truth(&env)? != Some(true)
+    fn new(table: &TableDescriptor, index: &SpecialIndex) -> SqlResult<Self> {
+        let keys =
+            index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
+        let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
+        let (inverted, calls_users) =
+            (index.entries == Entries::Terms, keys.iter().chain(&predicate).any(Expression::calls_users));
+        let immutable = keys.iter().map(Expression::for_index).collect::<Option<Vec<_>>>();
+        let definition =
+            immutable.zip(predicate.as_ref().map_or(Some(None), |predicate| predicate.for_index().map(Some)));
+        let general = |expression| Scalar::General(Arc::new(expression));
+        let key = |(expression, text): (Expression, &String)| match table
+            .visible()
+            .find(|(_, column)| quoted(&column.name) == *text)
         {
-            return Ok(None);
+            Some((at, column)) => (Scalar::Column(at), column.column_type),
+            None => {
+                let gives = expression.gives();
+                (general(expression), gives)
+            }
+        };
+        let simple = index.predicate.as_deref().and_then(parsed).and_then(|expr| check::compile(&expr, table).ok());
+        Ok(Computed {
+            keys: keys.into_iter().zip(index.keys.iter().map(|key| &key.expr)).map(key).collect(),
+            predicate: simple.or_else(|| predicate.map(general)),
+            labels: index.keys.iter().map(|key| label(&key.expr)).collect(),
+            inverted,
+            definition: definition.map(|(keys, predicate)| IndexDefinition { keys, predicate, inverted }),
+            calls_users,
+        })
+    }
+
+    /// The columns of each entry of a row.
+    fn of(&self, row: &[Datum]) -> SqlResult<Vec<Vec<Datum>>> {
+        let env = Env { row, params: &[], now_us: 0, settings: &SETTINGS };
+        if let Some(predicate) = &self.predicate
+            && predicate.truth(&env)? != Some(true)
+        {
+            return Ok(Vec::new());
         }
-        self.keys.iter().map(|key| known(key)?.eval(&env)).collect::<SqlResult<_>>().map(Some)
+        if !self.inverted {
+            return Ok(vec![self.keys.iter().map(|(key, _)| key.eval(&env)).collect::<SqlResult<_>>()?]);
+        }
+        let mut all = Vec::new();
+        for (at, (key, of)) in self.keys.iter().enumerate().filter(|(_, (_, of))| pg::terms::has(of.pg_type.oid())) {
+            let terms = pg::terms::of(of.pg_type.oid(), &values::value(&key.eval(&env)?, *of)?)?;
+            all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
+        }
+        Ok(all)
     }
 }
 
@@ -158,25 +219,34 @@ impl IndexCodec {
         IndexCodec { form: KeyForm::secondary(table, index), descriptor: index.clone(), computed: None }
     }
 
+    /// The special indexes of a table that have entries. Each descriptor's are compiled once.
+    pub fn specials(table: &Table) -> Vec<Arc<Self>> {
+        if table.special_indexes.is_empty() {
+            return Vec::new();
+        }
+        let address = Arc::as_ptr(table).addr();
+        if let Some((_, known)) = COMPILED.lock().get(&address) {
+            return known.clone();
+        }
+        let stored = table.special_indexes.iter().filter(|index| index.entries != Entries::None);
+        let all: Vec<_> = stored.map(|index| Arc::new(Self::special(table, index))).collect();
+        if all.iter().all(|index| index.check().is_ok()) {
+            COMPILED.lock().put(address, (Arc::downgrade(table), all.clone()));
+        }
+        all
+    }
+
     /// For a special index of a table.
     pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
-        let general = |expression: Expression| Scalar::General(Arc::new(expression));
-        let key = |key: &SpecialKey| Expression::computed(&key.expr, table).ok().map(general);
-        let predicate = |text: &String| Expression::check(text, table).ok().map(general);
-        let computed = Computed {
-            keys: index.keys.iter().map(key).collect(),
-            predicate: index.predicate.as_ref().map(predicate),
-            labels: index.keys.iter().map(|key| label(&key.expr)).collect(),
+        let computed = Computed::new(table, index);
+        let types: Vec<PgType> = match &computed {
+            Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
+            // ALTER COLUMN TYPE may have changed the types since the index was made.
+            Ok(computed) => computed.keys.iter().map(|(_, of)| of.key_type()).collect(),
+            Err(_) => index.keys.iter().map(|key| key.column_type.key_type()).collect(),
         };
-        let column = |(at, key): (usize, &SpecialKey)| {
-            // ALTER COLUMN TYPE may have changed the type since the index was made.
-            let pg_type = match &computed.keys[at] {
-                Some(Scalar::General(expression)) => expression.gives().key_type(),
-                _ => key.column_type.key_type(),
-            };
-            (at, KeyColumn { pg_type, nullable: true, descending: false, nulls_first: false })
-        };
-        let columns = index.keys.iter().enumerate().map(column).collect();
+        let column = |pg_type| KeyColumn { pg_type, nullable: true, descending: false, nulls_first: false };
+        let columns = types.into_iter().map(column).enumerate().collect();
         let descriptor = IndexDescriptor {
             id: index.id,
             name: index.name.clone(),
@@ -189,8 +259,8 @@ impl IndexCodec {
             constraint: false,
             primary: false,
             deferral: Deferral::Never,
-            public: true,
-            only_pruned: false,
+            public: index.public,
+            only_pruned: index.only_pruned,
         };
         let form = KeyForm { storage_id: table.storage_id, index: index.id, columns };
         IndexCodec { descriptor, form, computed: Some(Arc::new(computed)) }
@@ -198,7 +268,54 @@ impl IndexCodec {
 
     /// The expressions that it is over; `None` for columns.
     pub fn labels(&self) -> Option<&[String]> {
-        self.computed.as_ref().map(|computed| computed.labels.as_slice())
+        self.compiled().map(|computed| computed.labels.as_slice())
+    }
+
+    fn compiled(&self) -> Option<&Computed> {
+        self.computed.as_deref()?.as_ref().ok()
+    }
+
+    /// Fails if the expressions of a special index do not compile.
+    pub fn check(&self) -> SqlResult<()> {
+        self.computed.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// What queries may find a special index by. `None` if its expressions are not immutable.
+    pub fn definition(&self) -> Option<&IndexDefinition> {
+        self.compiled()?.definition.as_ref()
+    }
+
+    /// An expression calls a function that a user has written.
+    pub fn calls_users(&self) -> bool {
+        self.compiled().is_some_and(|computed| computed.calls_users)
+    }
+
+    /// The type of a special index's key.
+    pub fn key_type(&self, key: usize) -> Option<ColumnType> {
+        self.compiled()?.keys.get(key).map(|(_, of)| *of)
+    }
+
+    /// The position of the column that a special index's key is. `None` for an expression.
+    pub fn key_column(&self, key: usize) -> Option<usize> {
+        if let (Scalar::Column(at), _) = self.compiled()?.keys.get(key)? { Some(*at) } else { None }
+    }
+
+    /// The columns of an inverted index's entry.
+    pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
+        vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
+    }
+
+    /// A value as a special index keeps it. The order of values stays.
+    pub fn shortened(&self, value: Datum) -> Datum {
+        match &value {
+            Datum::Text(text)
+                if !self.descriptor.unique
+                    && let Some((end, _)) = text.as_str().char_indices().nth(KEPT_CHARACTERS) =>
+            {
+                Datum::text(&text.as_str()[..end])
+            }
+            _ => value,
+        }
     }
 
     /// What its keys begin with.
@@ -206,12 +323,19 @@ impl IndexCodec {
         &self.form
     }
 
-    /// The entry of a row under `row_key`; `None` when the index does not have the row. 54000 when its key is too long.
+    /// The entries of a row under `row_key`. Only an inverted index has several. 54000 when a key is too long.
+    pub fn entries(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Vec<Entry>> {
+        self.check()?;
+        let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
+        let entry = |values: Vec<Datum>| {
+            self.entry_of(&Vec::from_iter(values.into_iter().map(|value| self.shortened(value))), row_key)
+        };
+        computed.of(row)?.into_iter().map(entry).collect()
+    }
+
+    /// The entry of a row in an index that is not inverted. `None` when the index does not have the row.
     pub fn entry(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Option<Entry>> {
-        match &self.computed {
-            None => self.entry_of(row, row_key).map(Some),
-            Some(computed) => computed.of(row)?.map(|values| self.entry_of(&values, row_key)).transpose(),
-        }
+        Ok(self.entries(row, row_key)?.pop())
     }
 
     fn entry_of(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Entry> {

@@ -230,10 +230,10 @@ impl Altering<'_> {
             // The domain's default and constraints apply to each row.
             (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
                 let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
-    if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
-        return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
-    }
-    let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
+                if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
+                    return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
+                }
+                let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
                 Some(Source::Computed(Scalar::General(Arc::new(default))))
             }
             (None, None) => None,
@@ -358,12 +358,8 @@ impl Altering<'_> {
         let mut new = foreign_key::next(&table).with_columns(&kept);
         let reads = |text: &String| check::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
         new.checks.retain(|check| !reads(&check.expr));
-        new.special_indexes.retain(|index| {
-            let gone = index.keys.iter().any(|key| reads(&key.expr)) || index.predicate.as_ref().is_some_and(reads);
-            if gone && index.unique {
-                pending.discard_index((table.storage_id, index.id));
-            }
-            !gone
+        super::special_index::remove(pending, &mut new, |index| {
+            index.keys.iter().map(|key| &key.expr).chain(&index.predicate).any(reads)
         });
         let owned = pending.owned_sequences(table.id);
         let drawn = owned
@@ -449,7 +445,7 @@ impl Altering<'_> {
         at: usize,
         (data_type, using): (&DataType, Option<&Expr>),
     ) -> SqlResult<()> {
-        let (from, to) = (table.columns[at].column_type, type_names::column_type(data_type)?);
+        let (from, to) = (table.columns[at].column_type, type_names::on_path(data_type, &pending.catalog)?);
         column::storable(to)?;
         column::check_type(to, &pending.catalog)?;
         if from == to && using.is_none() {
@@ -476,7 +472,16 @@ impl Altering<'_> {
                 return Err(SqlError::unsupported("another type for a column that foreign keys use"));
             }
         }
-        if using.is_none() && !indexed && table.columns[at].missing.is_none() && keeps_values(from, to) {
+        let named = |text: &String| check::parsed(text).is_none_or(|expr| columns_of(&expr).contains(&column.name));
+        let computed = table
+            .special_indexes
+            .iter()
+            .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
+            .any(named);
+        for expr in new.checks.iter().filter_map(|known| check::parsed(&known.expr)) {
+            check::compile(&expr, &new)?;
+        }
+        if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
             pending.put(Arc::new(new));
             return Ok(());
         }

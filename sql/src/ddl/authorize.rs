@@ -106,7 +106,7 @@ fn alter_table(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
 }
 
 fn column_type(catalog: &CatalogSnapshot, data_type: &DataType) -> SqlResult<()> {
-    let of_type = type_names::column_type(data_type).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
+    let of_type = type_names::on_path(data_type, catalog).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
     of_type.iter().filter(|found| found.class == Class::Type).try_for_each(|found| catalog.check(found, acl::USAGE))
 }
 

@@ -128,7 +128,7 @@ pub fn has_subquery(expr: &Expr) -> bool {
 }
 
 /// 42804 for one that is no condition.
-fn compile(expr: &Expr, table: &TableDescriptor) -> SqlResult<Scalar> {
+pub fn compile(expr: &Expr, table: &TableDescriptor) -> SqlResult<Scalar> {
     let general = || {
         if has_subquery(expr) {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));

@@ -77,7 +77,7 @@ pub fn read(definition: &ColumnDef, id: u32, catalog: &CatalogSnapshot) -> SqlRe
     let serial = serial(definition);
     let column_type = match serial {
         Some(pg_type) => pg_type.plain(),
-        None => type_names::column_type(&definition.data_type)?,
+        None => type_names::on_path(&definition.data_type, catalog)?,
     };
     storable(column_type)?;
     let mut column = ColumnDescriptor::new(id, name, column_type);

@@ -251,7 +251,7 @@ fn drop_indexes(
     }
     for table in tables {
         let mut new = foreign_key::next(&table);
-        new.special_indexes.retain(|index| !uses(index));
+        super::special_index::remove(pending, &mut new, uses);
         pending.put(Arc::new(new));
     }
     Ok(constraint::cascades(&lines))

@@ -17,7 +17,7 @@ use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
-    catalog::{Table, descriptor::IndexDescriptor},
+    catalog::Table,
     codec::{Entry, IndexCodec, TableCodec},
     dml::Target,
     error::{SqlError, SqlResult},
@@ -95,7 +95,7 @@ impl Reading {
                 // A NULL has no field that would take the place of the row's before.
                 self.row.fill(Datum::Null);
                 self.rows.decode_into(&key, &value, Some(&self.wanted), &mut self.row)?;
-                if let Some(entry) = self.index.entry(&self.row, &key)? {
+                for entry in self.index.entries(&self.row, &key)? {
                     entries.push(&entry.key, &entry.value)?;
                 }
             }
@@ -105,15 +105,15 @@ impl Reading {
 }
 
 /// The same while others write: the index is not public, and everybody keeps it up.
-pub async fn beside_writers(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
+pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32) -> SqlResult<()> {
     let target = Target::new(Arc::clone(table));
-    let codec = IndexCodec::new(table, index);
+    let Some(codec) = target.indexes.iter().find(|known| known.descriptor.id == index) else { return Ok(()) };
     let mut rest = table.rows();
     let clock = &gateway.config().clock;
     let (mut rows, mut since) = (BATCH_ROWS, clock.now());
     loop {
         others_first().await;
-        match fill_batch(gateway, &target, &codec, &rest, rows).await {
+        match fill_batch(gateway, &target, codec, &rest, rows).await {
             Ok(None) => return Ok(()),
             Ok(Some(last)) => {
                 // No key begins with another one.
@@ -144,7 +144,7 @@ async fn fill_batch(
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let row = target.codec.decode(&key, &value)?;
-            entries.extend(index.entry(&row, &key)?.map(|entry| (entry, row)));
+            entries.extend(index.entries(&row, &key)?.into_iter().map(|entry| (entry, row.clone())));
             last = Some(key);
         }
     }

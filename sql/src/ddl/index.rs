@@ -216,7 +216,10 @@ pub async fn create(
     }
     index.id = store::allocate_ids(gateway.client(), 1).await?;
     match create.concurrently {
-        true => build_concurrently(gateway, &table, index, alone, Bytes::from(create.to_string())).await?,
+        true => {
+            build_concurrently(gateway, &table, (index.id, &|table| table.indexes.push(index.clone())), (create, alone))
+                .await?
+        }
         false => build(gateway, pending, &table, index, alone).await?,
     }
     Ok(None)
@@ -326,42 +329,54 @@ pub async fn fill_in(
     Ok(())
 }
 
-/// Makes the index, complete, while others write. `label` is the statement.
-async fn build_concurrently(
+/// Says how far the index with this id is, of whichever kind.
+fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
+    table
+        .indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+    table
+        .special_indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+}
+
+/// Makes the index with this id, complete, while others write. `push` adds it to a descriptor.
+pub async fn build_concurrently(
     gateway: &Arc<Gateway>,
     table: &Table,
-    index: IndexDescriptor,
-    alone: &Alone,
-    label: Bytes,
+    (index, push): (u32, &(dyn Fn(&mut TableDescriptor) + Sync)),
+    (create, alone): (&CreateIndex, &Alone),
 ) -> SqlResult<()> {
-    let known = IndexDescriptor { public: false, only_pruned: true, ..index.clone() };
     let add = |table: &mut TableDescriptor| {
-        if !table.has_index(&known.name) {
-            table.indexes.push(known.clone());
-        }
+        push(table);
+        set_state(table, index, false, true);
     };
-    let here = |table: &mut TableDescriptor, change: fn(&mut IndexDescriptor)| {
-        table.indexes.iter_mut().filter(|known| known.id == index.id).for_each(change);
-    };
+    let label = Bytes::from(create.to_string());
     let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
     let ask = Ask { wait: true, timeout: alone.lock_timeout, label };
     let filled = alone.guard.run(async {
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, alone.txn.as_ref(), &ask).await?;
-        let write = |table: &mut TableDescriptor| here(table, |index| index.only_pruned = false);
+        let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
         let (written, version) = change(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, alone.txn.as_ref(), &ask).await?;
-        fill::beside_writers(gateway, &written, &index).await
+        // The record's schema has its database in it, and the record lacks the functions that expressions call.
+        let written =
+            TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
+        fill::beside_writers(gateway, &Arc::new(written), index).await
     });
     if let Err(error) = filled.await {
-        give_up(gateway, &known_by, index.id).await;
+        give_up(gateway, &known_by, index).await;
         return Err(error);
     }
-    let open = |table: &mut TableDescriptor| here(table, |index| index.public = true);
+    let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
     let (table, version) = change(gateway, table.id, None, open).await?;
     gateway.publish(version).await?;
-    match table.indexes.iter().any(|known| known.id == index.id) {
+    match table.stored_indexes().any(|(id, _)| id == index) {
         true => Ok(()),
         false => Err(SqlError::serialization("Another session dropped the index while it was built.")),
     }
@@ -408,7 +423,10 @@ async fn change(
 
 /// Takes an index back that could not be filled. If that fails, it stays as one that is not public.
 async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
-    let remove = |table: &mut TableDescriptor| table.indexes.retain(|known| known.id != index);
+    let remove = |table: &mut TableDescriptor| {
+        table.indexes.retain(|known| known.id != index);
+        table.special_indexes.retain(|known| known.id != index);
+    };
     let removed = match change(gateway, table.id, None, remove).await {
         Ok((_, version)) => gateway.publish(version).await,
         Err(error) => Err(error),

@@ -155,7 +155,7 @@ impl<'a> Locks<'a> {
     fn index(&mut self, name: &ObjectName) {
         let Ok(name) = RelationName::new(name) else { return };
         if let Some(table) = self.catalog.table_of_index(name.schema.as_deref(), &name.name) {
-            self.add(table.id, Mode::AccessExclusive);
+            self.below(table.id, Mode::AccessExclusive);
         }
     }
 

@@ -12,14 +12,19 @@ use crate::{
         descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
         store,
     },
+    codec::IndexCodec,
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     row_engine::names,
 };
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
-fn names_for(sql: &str, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
-    let mut names = names::all(sql, catalog)?;
+fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
+    let mut names = if parsed.stands_alone() {
+        names::for_definition(parsed.text(), catalog)
+    } else {
+        names::all(parsed.text(), catalog)
+    }?;
     for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
         names.add_schema(temporary)?;
     }
@@ -49,7 +54,7 @@ pub async fn define(
         return extension::run(gateway, pending, statement, facts).await;
     }
     let id = store::allocate_ids(gateway.client(), 1).await?;
-    let mut names = names_for(sql, facts, &pending.catalog)?;
+    let mut names = names_for(&parsed, facts, &pending.catalog)?;
     let before = names.clone();
     let reworded = |report| policy::reworded(&pending.catalog, report);
     let defined = names.define(&parsed, id, facts).map_err(|error| reworded(SqlError::located(error, sql)))?;
@@ -168,9 +173,7 @@ fn shed_parts(pending: &mut Pending, defined: &Defined, names: &pg::Names) -> Sq
         // Of the others the crate `pg` has no indexes.
         let is_left =
             |index: &SpecialIndex| !index.definition.contains(" USING btree ") || left.indexes.contains(&index.name);
-        new.special_indexes.retain(is_left);
-        let gone = table.special_indexes.iter().filter(|index| index.unique && !is_left(index));
-        gone.for_each(|index| pending.discard_index((table.storage_id, index.id)));
+        super::special_index::remove(pending, &mut new, |index| !is_left(index));
         if (&new.columns, &new.checks, &new.special_indexes) != (&table.columns, &table.checks, &table.special_indexes)
         {
             pending.put(Arc::new(new));
@@ -384,7 +387,7 @@ pub fn with_users(catalog: &CatalogSnapshot, first: Vec<(Object, String)>) -> Sq
     Ok(Users(found))
 }
 
-/// Drops the objects that cannot be made any more since `what` of a table has gone. 2BP01 without `cascade`.
+/// Drops the objects that cannot be made any more since `what` has gone, a sequence or a part of a table. 2BP01 without `cascade`.
 ///
 /// No record lists such a dependency. An example is a view that groups by a primary key and shows other columns.
 pub fn drop_broken(pending: &mut Pending, table: u32, what: &str, cascade: bool) -> SqlResult<Vec<SqlError>> {
@@ -398,31 +401,58 @@ pub fn drop_broken(pending: &mut Pending, table: u32, what: &str, cascade: bool)
     if !lines.is_empty() && !cascade {
         return Err(constraint::depended_on(what, &lines));
     }
+    if broken.0.iter().any(|(object, _)| object.kind == ObjectKind::Type) {
+        return Err(SqlError::unsupported("CASCADE to a domain's default"));
+    }
     broken.drop(pending);
     Ok(constraint::cascades(&lines))
 }
 
-/// Fails if the crate `pg` refuses a table that a statement has changed, or the table's views. Later statements would all fail on it.
+/// Fails if a table or an object cannot be made again after a statement. Later statements would all fail on it.
 pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
-    let catalog = &pending.catalog;
-    for table in &pending.changes.put {
-        let old = before.by_id(table.id);
-        if old.is_some_and(|old| old.columns == table.columns) {
-            continue;
-        }
-        if table
-            .columns
+    let (catalog, changes) = (&pending.catalog, &pending.changes);
+    let mut changed: BTreeSet<u32> =
+        changes.dropped_sequences.iter().copied().filter(|id| before.sequence(*id).is_some()).collect();
+    let renamed = changes
+        .put_sequences
+        .iter()
+        .filter(|new| before.sequence(new.id).is_some_and(|old| (&old.schema, &old.name) != (&new.schema, &new.name)));
+    changed.extend(renamed.map(|sequence| sequence.id));
+    changed.extend(
+        changes
+            .put_objects
             .iter()
-            .any(|column| column.generated.is_some() || column.default.as_ref().is_some_and(|text| text.contains('(')))
-        {
+            .filter(|new| before.object(new.id).is_some_and(|old| old != *new))
+            .map(|object| object.id),
+    );
+    let is_other =
+        |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
+    for table in changes.put.iter().filter(is_other).filter_map(|table| catalog.by_id(table.id)) {
+        changed.insert(table.id);
+        IndexCodec::specials(table).iter().try_for_each(|index| index.check())?;
+        if table.columns.iter().any(|column| column.generated.is_some()) {
             names::of_table(table, catalog)?;
         }
-        let types = |table: &Table| table.columns.iter().map(|column| column.column_type).collect::<Vec<_>>();
-        if old.is_some_and(|old| !types(table).starts_with(&types(old))) && catalog.made_of(table.id).next().is_some() {
-            names::all("", catalog)?;
-        }
     }
-    Ok(())
+    // The second round finds the views of a function that returns a changed table's rows.
+    for _ in 0..2 {
+        let users = catalog
+            .objects()
+            .filter(|object| object.tables.iter().chain(&object.objects).any(|id| changed.contains(id)));
+        changed.extend(Vec::from_iter(users.map(|object| object.id)));
+    }
+    let objects: Vec<&Object> =
+        changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
+    if objects.is_empty() || names::about_all(objects.iter().map(|object| object.id), catalog).is_ok() {
+        return Ok(());
+    }
+    objects.into_iter().try_for_each(|object| {
+        names::about(object.id, catalog).map(drop).map_err(|error| {
+            SqlError::unsupported(format!("such a change of what {} is made of", object.name))
+                .with_detail(error.message.clone())
+                .with_hint("Drop the object, and create it again afterwards.")
+        })
+    })
 }
 
 /// An object as messages name it.
@@ -516,7 +546,7 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
 fn names_before(pending: &Pending, table: &Table) -> SqlResult<pg::Names> {
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::clone(table));
-    names::all("", &catalog)
+    names::around(table, &catalog)
 }
 
 /// Views, triggers and functions that use a column of a table.

@@ -315,6 +315,12 @@ pub fn drop_sequences(
         }
         drop_defaults(pending, &sequence, cascade, &mut notices)?;
         pending.drop_sequence(&sequence);
+        notices.extend(super::object::drop_broken(
+            pending,
+            sequence.id,
+            &format!("sequence {}", sequence.name),
+            cascade,
+        )?);
     }
     Ok(notices)
 }

@@ -1,7 +1,10 @@
 //! Indexes over expressions, over some of a table's rows, and of other kinds than btree.
 //!
-//! A unique one is kept up, since it says which rows there may be. One that is not would only make queries faster, and none reads it yet: it is
-//! kept in the catalog, with a notice, and has no entries.
+//! | index | entries |
+//! | --- | --- |
+//! | btree, hash, brin | the values of the keys |
+//! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
+//! | any other; one that is not unique and calls a user's function | none: it stands in the catalog, and a notice says so |
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use super::{Pending, constraint::Alone, extension, index};
 use crate::{
     catalog::{
         CatalogSnapshot, Object, Table, TableDescriptor,
-        descriptor::{SpecialIndex, SpecialKey},
+        descriptor::{Entries, SpecialIndex, SpecialKey},
     },
     codec::IndexCodec,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -131,17 +134,39 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         Some(name) => RelationName::new(name)?.name,
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
-    let unique = if create.unique { "UNIQUE " } else { "" };
-    let condition = predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
-    let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
-    let definition = format!(
-        "CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({}){}{condition}",
-        quoted(&name),
-        shown.join(", "),
-        if method == "btree" { String::new() } else { options(create) }
-    );
+    let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
     let nulls_distinct = create.nulls_distinct.unwrap_or(true);
-    Ok(SpecialIndex { id: 0, name, unique: create.unique, nulls_distinct, keys, predicate, definition })
+    let (unique, entries) = (create.unique, if create.unique { Entries::Values } else { entries(&method, &keys) });
+    Ok(SpecialIndex {
+        id: 0,
+        name,
+        unique,
+        nulls_distinct,
+        keys,
+        predicate,
+        definition,
+        entries,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+fn entries(method: &str, keys: &[SpecialKey]) -> Entries {
+    let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
+    match method {
+        "gin" | "gist" if types.any(pg::terms::has) => Entries::Terms,
+        "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => Entries::Values,
+        _ => Entries::None,
+    }
+}
+
+/// The statement as `pg_get_indexdef` shows it.
+fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys]: [&str; 3]) -> String {
+    let unique = if create.unique { "UNIQUE " } else { "" };
+    let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
+    let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
+    let options = if method == "btree" { String::new() } else { options(create) };
+    format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 
 /// The name of an operator class behind a space: one that an extension has made with its schema.
@@ -167,13 +192,28 @@ pub async fn create(
     (create, id): (&CreateIndex, u32),
     alone: &Alone,
 ) -> SqlResult<Option<SqlError>> {
-    let special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
-    let mut new = super::foreign_key::next(table);
+    let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
+    let calling = Arc::new(pending.catalog.saying(table, &special.definition));
+    let codec = IndexCodec::special(&calling, &special);
+    // Such a function may read tables, which no expression of a table can.
+    if !special.unique && (codec.definition().is_none() || codec.calls_users()) {
+        special.entries = Entries::None;
+    }
+    let mut new = super::foreign_key::next(&calling);
     new.special_indexes.push(special.clone());
-    new.family.callable = pending.catalog.callable(new.expressions());
-    if special.unique {
-        let codec = IndexCodec::special(&new, &special);
-        index::fill_in(gateway, pending, (table, new), codec, alone).await?;
+    if special.entries != Entries::None {
+        match create.concurrently {
+            true => {
+                index::build_concurrently(
+                    gateway,
+                    &calling,
+                    (id, &|table| table.special_indexes.push(special.clone())),
+                    (create, alone),
+                )
+                .await?
+            }
+            false => index::fill_in(gateway, pending, (table, new), codec, alone).await?,
+        }
         return Ok(None);
     }
     pending.put(Arc::new(new));
@@ -183,17 +223,24 @@ pub async fn create(
 
 /// Takes one away; `false` when there is none of that name.
 pub fn drop(pending: &mut Pending, name: &RelationName) -> bool {
-    let is_special = |table: &&Table| table.special_indexes.iter().any(|index| index.name == name.name);
-    let table = pending.catalog.table_of_index(name.schema.as_deref(), &name.name).filter(is_special);
-    let Some(table) = table.cloned() else { return false };
-    let mut new = super::foreign_key::next(&table);
-    new.special_indexes.retain(|index| {
-        let gone = index.name == name.name;
-        if gone && index.unique {
-            pending.discard_index((table.storage_id, index.id));
-        }
-        !gone
-    });
-    pending.put(Arc::new(new));
+    let catalog = Arc::clone(&pending.catalog);
+    let Some(table) = catalog.table_of_index(name.schema.as_deref(), &name.name) else { return false };
+    let Some(gone) = table.special_indexes.iter().find(|index| index.name == name.name) else { return false };
+    let members = if table.family.partitioned_by.is_some() { catalog.descendants(table.id) } else { vec![table] };
+    for member in members {
+        let own = member.special_indexes.iter().filter(|own| own.is_like(gone)).min_by_key(|own| own.id != gone.id);
+        let mut new = super::foreign_key::next(member);
+        remove(pending, &mut new, |index| own.is_some_and(|own| own.id == index.id));
+        pending.put(Arc::new(new));
+    }
     true
+}
+
+/// Takes special indexes out of a descriptor. Their entries are garbage.
+pub fn remove(pending: &mut Pending, table: &mut TableDescriptor, is_gone: impl Fn(&SpecialIndex) -> bool) {
+    for index in
+        table.special_indexes.extract_if(.., |index| is_gone(index)).filter(|index| index.entries != Entries::None)
+    {
+        pending.discard_index((table.storage_id, index.id));
+    }
 }

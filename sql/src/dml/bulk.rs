@@ -36,8 +36,8 @@ impl BulkWriter {
     }
     /// Adds a row, which has this key and this value. 23505 for a key that came before, maybe some rows late.
     pub async fn push(&mut self, key: Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
-        let entries = self.target.indexes.iter().filter_map(|index| index.entry(row, &key).transpose());
-        for Entry { key, value, unique } in entries.collect::<SqlResult<Vec<_>>>()? {
+        let entries = self.target.indexes.iter().map(|index| index.entries(row, &key));
+        for Entry { key, value, unique } in entries.collect::<SqlResult<Vec<_>>>()?.into_iter().flatten() {
             self.add(key, value, unique);
         }
         let unique = self.target.table.primary_key.is_some();

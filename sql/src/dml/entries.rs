@@ -6,6 +6,8 @@
 //! Where rows are locked before they are changed, so are their entries, those that go and those that come: the commit must not find
 //! that an entry is younger than the transaction's first snapshot, which at READ COMMITTED is no conflict.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use kv::Txn;
 
@@ -34,11 +36,10 @@ impl Target {
         looked_up: &[u32],
     ) -> SqlResult<()> {
         for index in self.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
-            let new = |(key, row): (&Bytes, &'a Vec<Datum>)| {
-                let entry = index.entry(row, key).transpose()?;
-                Some(entry.map(|entry| New { entry, row }))
-            };
-            let new = rows.clone().filter_map(new).collect::<SqlResult<Vec<New<'_>>>>()?;
+            let mut new = Vec::new();
+            for (key, row) in rows.clone() {
+                new.extend(index.entries(row, key)?.into_iter().map(|entry| New { entry, row }));
+            }
             let is_known = looked_up.contains(&index.descriptor.id);
             if !is_known {
                 self.make_sure(txn, index, Vec::new(), &new, certainty).await?;
@@ -61,23 +62,27 @@ impl Target {
             let (mut new, mut touched) = (Vec::new(), Vec::new());
             for (at, change) in changes.iter().enumerate() {
                 self.make_room_at(txn, at).await?;
-                let old = index.entry(&change.old, &change.old_key)?;
-                let entry = index.entry(&change.row, &self.codec.key(&change.row)?)?;
-                if old == entry {
+                let old = index.entries(&change.old, &change.old_key)?;
+                let entries = index.entries(&change.row, &self.codec.key(&change.row)?)?;
+                if old == entries {
                     continue;
                 }
-                touched.extend(old.iter().map(|old| old.key.clone()));
-                let entry = entry.filter(|_| !index.descriptor.only_pruned);
-                match (old, entry) {
-                    // The row has moved, and a unique index says where to.
-                    (Some(old), Some(entry)) if old.key == entry.key => txn.put(entry.key, entry.value)?,
-                    (old, entry) => {
-                        if let Some(old) = old {
-                            txn.delete(old.key)?;
+                let mut gone: BTreeMap<Bytes, Bytes> = old.into_iter().map(|entry| (entry.key, entry.value)).collect();
+                for entry in entries.into_iter().filter(|_| !index.descriptor.only_pruned) {
+                    match gone.remove(&entry.key) {
+                        Some(value) if value == entry.value => {}
+                        // The row has moved, and a unique index says where to.
+                        Some(_) => {
+                            touched.push(entry.key.clone());
+                            txn.put(entry.key, entry.value)?;
                         }
-                        let entry = entry.filter(|_| !plant.has(Planted::ForgetEntry));
-                        new.extend(entry.map(|entry| New { entry, row: &change.row }));
+                        None if plant.has(Planted::ForgetEntry) => {}
+                        None => new.push(New { entry, row: &change.row }),
                     }
+                }
+                for key in gone.into_keys() {
+                    txn.delete(key.clone())?;
+                    touched.push(key);
                 }
             }
             self.make_sure(txn, index, touched, &new, certainty).await?;
@@ -91,7 +96,7 @@ impl Target {
         for index in &self.indexes {
             let mut touched = Vec::with_capacity(gone.len());
             for change in gone {
-                touched.extend(index.entry(&change.row, &change.old_key)?.map(|entry| entry.key));
+                touched.extend(index.entries(&change.row, &change.old_key)?.into_iter().map(|entry| entry.key));
             }
             for (at, key) in touched.iter().enumerate() {
                 txn.delete(key.clone())?;

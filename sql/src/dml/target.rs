@@ -1,5 +1,7 @@
 //! A table that rows are written to.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kv::{RowLockMode, Txn};
 
@@ -51,8 +53,7 @@ pub struct Change {
 impl Target {
     /// For a table.
     pub fn new(table: Table) -> Self {
-        let special = table.special_indexes.iter().filter(|index| index.unique);
-        let special = special.map(|index| IndexCodec::special(&table, index));
+        let special = IndexCodec::specials(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
         let checks = table.checks.iter().map(|check| Check::new(&table, check)).collect();
         let partition = table.family.partition.as_ref().map(|partition| {

@@ -44,21 +44,20 @@ const SHOWN_SPANS: usize = 8;
 
 /// The lines of `EXPLAIN statement` for one that runs over columns; `write` says what it does to which table.
 pub async fn explain_columns(plan: &Plan, client: &kv::Client, write: Option<String>) -> SqlResult<Vec<String>> {
-    let (tree, scans) = shown(&plan.physical().await?);
-    lines(&tree, scans, client, write).await
-}
-
-fn shown(root: &Arc<dyn ExecutionPlan>) -> (String, Vec<Scanned>) {
-    let mut scans = Vec::new();
-    collect(root, &mut scans);
-    (displayable(root.as_ref()).indent(false).to_string(), scans)
-}
-
-async fn lines(tree: &str, scans: Vec<Scanned>, client: &kv::Client, write: Option<String>) -> SqlResult<Vec<String>> {
+    let root = plan.physical().await?;
+    let tree = displayable(root.as_ref()).indent(false).to_string();
     let indent = if write.is_some() { "  " } else { "" };
     let mut lines: Vec<String> = write.into_iter().collect();
     // A hole is a function without arguments; people know it as its placeholder.
     lines.extend(tree.lines().map(|line| format!("{indent}{}", HOLES.replace_all(line, "$1"))));
+    lines.extend(access_paths(&root, client).await?);
+    Ok(lines)
+}
+
+/// The keys and the regions that each scan of a plan reads.
+pub async fn access_paths(root: &Arc<dyn ExecutionPlan>, client: &kv::Client) -> SqlResult<Vec<String>> {
+    let (mut scans, mut lines) = (Vec::new(), Vec::new());
+    collect(root, &mut scans);
     for Scanned { table, index, form, spans } in scans {
         let path = index.map_or_else(|| "region scan".to_owned(), |index| format!("index {index}, then its rows"));
         lines.push(format!("Access path of {}: {path}", table.shown_name()));

@@ -22,6 +22,7 @@ pub mod lookup;
 pub mod normalise;
 pub mod ordered;
 pub mod plan;
+pub mod profile;
 pub mod run;
 pub mod scan;
 pub mod types;

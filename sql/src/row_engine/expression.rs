@@ -97,7 +97,13 @@ impl Expression {
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
         let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
         let parsed = pg::parse(&sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-        let statement = Statement::new(&parsed, names::of(&sql, catalog)?, &[], false, &pg::Facts::default())?;
+        let statement = Statement::new(
+            &parsed,
+            names::of(&sql, catalog)?,
+            &[],
+            false,
+            &pg::Facts { schemas: catalog.searched().path.to_vec(), ..pg::Facts::default() },
+        )?;
         let gives = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
         let pg_type = PgType::from_oid(gives.0).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
         Ok((ColumnType { pg_type, type_mod: gives.1 }, statement.is_volatile()))
@@ -121,6 +127,16 @@ impl Expression {
         let oid = statement.relations().into_iter().find(|oid| Some(*oid) != written);
         let columns = table.visible().map(|(at, column)| (at, column.column_type)).collect();
         Ok(Expression { statement, reads: oid.map(|oid| (oid, columns)), gives: column.column_type })
+    }
+
+    /// The expression as the key or the predicate of an index. `None` unless it is immutable.
+    pub fn for_index(&self) -> Option<pg::probes::IndexExpression> {
+        self.statement.index_expression()
+    }
+
+    /// It calls a function that a user has written.
+    pub fn calls_users(&self) -> bool {
+        self.statement.calls_users()
     }
 
     /// It gives another value each time.

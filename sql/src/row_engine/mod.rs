@@ -14,6 +14,7 @@
 //! | `names` | the tables of a snapshot as `pg` wants them |
 //! | `plan` | a statement's plan |
 //! | `read` | the rows of the tables |
+//! | `lookup` | the same by expression, partial and inverted indexes |
 //! | `run` | queries |
 //! | `write` | INSERT, UPDATE, DELETE |
 //! | `family` | the same where rows are in partitions, or in tables that inherit |
@@ -29,6 +30,7 @@ mod family;
 mod host;
 mod kept_names;
 mod locks;
+mod lookup;
 pub mod names;
 mod plan;
 mod read;
@@ -40,6 +42,7 @@ pub use columns::{Given, by_columns, explained};
 pub use expression::Expression;
 pub use host::{Ask, Caller, Reply, Within, outside};
 pub use plan::{RowChange, RowPlan};
+pub use read::explained_rows;
 pub use run::{Called, is_limit, run, run_within, shown, turn};
 
 /// Bytes of rows that one statement reads; more is 54000.

@@ -12,7 +12,7 @@ use pg::{Names, NewColumn, ObjectKind, Unique, oids::object_of};
 use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
-        descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
+        descriptor::{IndexDescriptor, PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
         sequence::Owner,
     },
     error::SqlResult,
@@ -60,6 +60,8 @@ struct Wanted<'a> {
     speaks: bool,
     /// Names of constraints count: statements make or change objects.
     constraints: bool,
+    /// Functions may run.
+    runs: bool,
 }
 
 /// What the names of a statement mean.
@@ -112,9 +114,30 @@ pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
 
 /// What the names of an object mean, itself included.
 pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::new("", snapshot);
-    wanted.by_id(id);
+    about_all([id].into_iter(), snapshot)
+}
+
+/// The same for several objects.
+pub fn about_all(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
+    ids.for_each(|id| wanted.by_id(id));
     wanted.follow();
+    wanted.names()
+}
+
+/// A table with the objects that are made of it or of the tables above it.
+pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    let mut wanted = Wanted::defining("", snapshot);
+    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
+    wanted.users(|_| true);
+    wanted.names()
+}
+
+/// What the names of a statement mean that [stands alone](pg::Parsed::stands_alone).
+pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    let mut wanted = Wanted::defining(sql, snapshot);
+    wanted.follow();
+    wanted.users(|kind| kind == ObjectKind::Note && pg::definitions::is_comment(sql));
     wanted.names()
 }
 
@@ -128,10 +151,18 @@ pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResul
 
 /// The same with all objects, for a statement that makes or changes some.
 pub fn all(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted { constraints: true, ..Wanted::new(sql, snapshot) };
+    let mut wanted = Wanted::defining(sql, snapshot);
     snapshot.objects().for_each(|object| wanted.object(object));
     let schemas = snapshot.objects().filter(|object| object.kind == ObjectKind::Schema);
-    let named: Vec<&str> = schemas.map(|schema| schema.name.as_str()).filter(|name| sql.contains(name)).collect();
+    let lower = sql.to_lowercase();
+    let schemas = schemas.map(|schema| schema.name.as_str()).chain([PUBLIC_SCHEMA]);
+    let named: Vec<&str> =
+        schemas.filter(|name| lower.contains("schema") && lower.contains(&name.to_lowercase())).collect();
+    let is_indexed = |table: &&Table| words(sql).iter().any(|word| table.has_index(word));
+    snapshot
+        .tables()
+        .filter(|table| lower.contains("index") && is_indexed(table))
+        .for_each(|table| wanted.table(table));
     // Whoever drops a type has to hear which columns are of it.
     // The same for functions that tables call.
     let typed = |table: &&Table| {
@@ -169,7 +200,25 @@ impl<'a> Wanted<'a> {
             writes: false,
             speaks: false,
             constraints: false,
+            runs: true,
         }
+    }
+
+    /// For a statement that makes or changes objects. All schemas are there.
+    fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+        let schemas =
+            snapshot.objects().filter(|object| object.kind == ObjectKind::Schema).map(|schema| (schema.id, schema));
+        Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
+    }
+
+    /// Adds the objects of some kinds that are made of the wanted tables.
+    fn users(&mut self, counts: impl Fn(ObjectKind) -> bool) {
+        let users = self
+            .snapshot
+            .objects()
+            .filter(|object| counts(object.kind) && object.tables.iter().any(|id| self.tables.contains_key(id)));
+        Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
+        self.follow();
     }
 
     /// A table, those whose rows are its own, and those that it is a partition of, whose triggers are its own.
@@ -223,7 +272,7 @@ impl<'a> Wanted<'a> {
             let is_named = |name: &str| words.contains(name) || (has_quotes && is_quoted(name));
             self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
             // What PL/pgSQL's EXECUTE runs is not known before it does.
-            let any = words.contains("execute") && (words.contains("language") || words.contains("do"));
+            let any = self.runs && words.contains("execute") && (words.contains("language") || words.contains("do"));
             let snapshot = self.snapshot;
             let standard = words.contains(INFORMATION_SCHEMA);
             self.speaks |= words.iter().any(|word| word.starts_with("reg") || word.starts_with("to_reg"));

@@ -296,19 +296,9 @@ impl RowPlan {
         })
     }
 
-    /// What EXPLAIN shows.
-    pub fn explain(&self) -> Vec<String> {
-        let scan = |scan: &pg::Scan| {
-            let (_, table) = self.tables.iter().find(|(oid, _)| *oid == scan.table)?;
-            let column = |(at, _): &(usize, pg::Source)| table.visible().nth(*at).map(|(_, column)| &*column.name);
-            let columns: Vec<&str> = scan.equal.iter().filter_map(column).collect();
-            Some(match columns.is_empty() {
-                true => format!("  All rows of {}", table.shown_name()),
-                false => format!("  Rows of {} by {}", table.shown_name(), columns.join(", ")),
-            })
-        };
-        let scans = self.parts.iter().flat_map(|part| &part.scans).filter_map(scan);
-        std::iter::once("Row engine: over rows in memory".to_owned()).chain(scans).collect()
+    /// The table with this oid in the statement.
+    pub fn table(&self, oid: u32) -> Option<&Table> {
+        self.tables.iter().find(|(known, _)| *known == oid).map(|(_, table)| table)
     }
 
     /// What it writes, in WITH and itself.

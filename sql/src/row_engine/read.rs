@@ -1,6 +1,7 @@
 //! The rows of the tables that a statement reads, at its snapshot.
 //!
-//! Where conditions name few values of columns that a key or an index begins with, the rows are read by a key plan; otherwise all are.
+//! Where conditions name few values of columns that a key or an index begins with, the rows are read by a key plan.
+//! Other indexes are read by a [`Lookup`]. Without either, all rows are read.
 //! Of tables that are joined the one with such a condition is read first, and its rows say which of the others' count.
 
 use std::{
@@ -10,28 +11,35 @@ use std::{
 
 use bytes::Bytes;
 use kv::ScanOptions;
-use pg::{Scan, Source, Value};
-use proto::KeyRange;
+use pg::{Scan, Source, Value, probes::Probe};
 
-use super::{MAX_BYTES, plan::RowPlan};
+use super::{
+    MAX_BYTES, is_limit,
+    lookup::Lookup,
+    plan::{Part, RowPlan},
+};
 use crate::{
     catalog::{CatalogSnapshot, Table},
-    codec::{IndexCodec, KeyForm, TableCodec},
+    codec::{IndexCodec, TableCodec},
     error::{SqlError, SqlResult, SqlState},
-    eval::cast::cast,
     keyplan::{KeyPlan, compile, run as keyrun},
     name::quoted,
-    query::scan::{bounds::prefix_end, by_index::may_be_gone},
+    query::profile::ROW_ENGINE,
     statement::{Command, parse_one},
     types::{Datum, PgType, values},
     work::Work,
 };
 
 /// Most values by which rows are looked for; with more of them the table is read.
-const MAX_VALUES: usize = 1000;
+pub(super) const MAX_VALUES: usize = 1000;
+/// Bytes that a key plan may read before a lookup is tried in its place.
+const FEW_BYTES: usize = 32 << 10;
+
+/// The special indexes that have all rows of a scan, by id.
+pub(super) type Probes = Vec<(u32, Probe)>;
 
 /// A column, from 0, and the values of which it must have one.
-type Condition = (usize, Vec<(PgType, Datum)>);
+pub(super) type Condition = (usize, Vec<(PgType, Datum)>);
 
 /// A row with its key.
 #[derive(Clone, Debug)]
@@ -66,7 +74,7 @@ type Place = (u32, Bytes);
 
 /// The rows that the parts of a plan can be about, by the tables' oids.
 pub async fn tables(
-    (plan, scans): (&RowPlan, &[Vec<Scan>]),
+    (plan, scans): (&RowPlan, &[Vec<(Scan, Probes)>]),
     work: &Work<'_>,
     parameters: &[Value],
     budget: usize,
@@ -86,7 +94,7 @@ pub async fn tables(
 }
 
 impl Reading<'_> {
-    async fn part(&mut self, scans: &[Scan]) -> SqlResult<()> {
+    async fn part(&mut self, scans: &[(Scan, Probes)]) -> SqlResult<()> {
         let mut done: Vec<Option<Vec<Place>>> = vec![None; scans.len()];
         while done.iter().any(Option::is_none) {
             let open = || (0..scans.len()).filter(|at| done[*at].is_none());
@@ -94,7 +102,10 @@ impl Reading<'_> {
             // Whoever is read whole says most about the others when it is small; that is not known here.
             let (at, conditions) = match narrowed {
                 Some(found) => found,
-                None => (open().next().unwrap_or_default(), Vec::new()),
+                None => (
+                    open().min_by_key(|at| scans[*at].1.iter().all(|(_, probe)| probe.is_empty())).unwrap_or_default(),
+                    Vec::new(),
+                ),
             };
             done[at] = Some(self.scan(&scans[at], conditions).await?);
         }
@@ -102,9 +113,9 @@ impl Reading<'_> {
     }
 
     /// Reads the rows of a place, from all tables that have some; where they are.
-    async fn scan(&mut self, scan: &Scan, conditions: Vec<Condition>) -> SqlResult<Vec<Place>> {
+    async fn scan(&mut self, (scan, probes): &(Scan, Probes), conditions: Vec<Condition>) -> SqlResult<Vec<Place>> {
         if !self.plan.families.contains_key(&scan.table) {
-            let keys = self.table_rows(scan.table, conditions).await?;
+            let keys = self.table_rows(scan.table, conditions, (scan, probes)).await?;
             return Ok(keys.into_iter().map(|key| (scan.table, key)).collect());
         }
         let members: Vec<u32> = match (scan.only, self.kept.get(&scan.table)) {
@@ -116,7 +127,7 @@ impl Reading<'_> {
             let conditions = conditions
                 .iter()
                 .filter_map(|(column, values)| Some((self.place_in(scan.table, *column, member)?, values.clone())));
-            let keys = self.table_rows(member, conditions.collect()).await?;
+            let keys = self.table_rows(member, conditions.collect(), (scan, probes)).await?;
             places.extend(keys.into_iter().map(|key| (member, key)));
         }
         Ok(places)
@@ -132,16 +143,16 @@ impl Reading<'_> {
     }
 
     /// The values that columns of a place must have; `None` while nothing is known of it.
-    fn conditions(&self, scans: &[Scan], at: usize, done: &[Option<Vec<Place>>]) -> Option<Vec<Condition>> {
+    fn conditions(&self, scans: &[(Scan, Probes)], at: usize, done: &[Option<Vec<Place>>]) -> Option<Vec<Condition>> {
         let mut conditions = Vec::new();
-        for (column, source) in &scans[at].equal {
+        for (column, source) in &scans[at].0.equal {
             let values = match source {
                 Source::Values(oid, values) => typed(*oid, values.iter()),
                 Source::Parameter(number) => self.parameter(*number),
                 Source::Computed(_) => None,
                 Source::Column { scan, column } => {
                     let Some(places) = &done[*scan] else { continue };
-                    self.column(scans[*scan].table, places, *column)
+                    self.column(scans[*scan].0.table, places, *column)
                 }
             };
             conditions.extend(values.map(|values| (*column, values)));
@@ -174,11 +185,16 @@ impl Reading<'_> {
     }
 
     fn table(&self, oid: u32) -> Option<&Table> {
-        self.plan.tables.iter().find(|(known, _)| *known == oid).map(|(_, table)| table)
+        self.plan.table(oid)
     }
 
     /// Reads the rows that one table has itself; their keys.
-    async fn table_rows(&mut self, oid: u32, conditions: Vec<Condition>) -> SqlResult<Vec<Bytes>> {
+    async fn table_rows(
+        &mut self,
+        oid: u32,
+        conditions: Vec<Condition>,
+        (scan, probes): (&Scan, &Probes),
+    ) -> SqlResult<Vec<Bytes>> {
         // The rows of system tables are made, not read.
         let Some(table) = self.table(oid).cloned() else { return Ok(Vec::new()) };
         if self.tables.get(&oid).is_some_and(|read| read.all) {
@@ -188,24 +204,102 @@ impl Reading<'_> {
             self.tables.entry(oid).or_default();
             return Ok(Vec::new());
         }
-        let narrowed = match conditions.is_empty() {
-            true => None,
-            false => narrow(&table, conditions, &self.plan.catalog, (self.work, &mut self.left)).await?,
-        };
-        let all = narrowed.is_none();
-        let rows = match narrowed {
-            Some(rows) => rows,
-            None => whole(&table, self.work, &mut self.left).await?,
-        };
+        let lookup = lookup((self.table(scan.table).unwrap_or(&table), &table), probes, &conditions);
+        let profile = self.work.reader.profile().map(|profile| (profile, profile.now()));
+        let (rows, by) = self.fewest(&table, &conditions, lookup.as_ref()).await?;
+        profile.into_iter().for_each(|(profile, began)| profile.read(line(&table, by.as_deref()), rows.len(), began));
+        let all = by.is_none();
         let read = self.tables.entry(oid).or_default();
         read.all |= all;
         let keys = rows.iter().map(|found| found.key.clone()).collect();
         read.rows.extend(rows.into_iter().map(|found| (found.key, found.row)));
         Ok(keys)
     }
+
+    /// Reads by a key plan if its rows are few, else by the lookup, else by the key plan, else all rows. Also says by what.
+    async fn fewest(
+        &mut self,
+        table: &Table,
+        conditions: &[Condition],
+        lookup: Option<&Lookup>,
+    ) -> SqlResult<(Vec<Found>, Option<String>)> {
+        let (catalog, by_key) =
+            (&self.plan.catalog, || Some(column_names(table, conditions.iter().map(|(at, _)| *at))));
+        if let Some(lookup) = lookup {
+            match narrow(table, conditions, catalog, (self.work, &mut { FEW_BYTES })).await {
+                Ok(Some(rows)) => return Ok((rows, by_key())),
+                Err(error) if !is_limit(&error) => return Err(error),
+                _ => {}
+            }
+            if let Some(rows) = lookup.rows(table, self.work.reader.txn(table.storage_id)).await? {
+                return Ok((rows, Some(index_names(lookup))));
+            }
+        }
+        match narrow(table, conditions, catalog, (self.work, &mut self.left)).await? {
+            Some(rows) => Ok((rows, by_key())),
+            None => Ok((whole(table, self.work, &mut self.left).await?, None)),
+        }
+    }
 }
 
-fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Option<Vec<(PgType, Datum)>> {
+/// The scans of a part with the values that their conditions compare with, and with the special indexes that serve them.
+pub(super) fn probed(plan: &RowPlan, part: &Part, run: &pg::Run) -> Vec<(Scan, Probes)> {
+    let mut scans = part.scans.clone();
+    part.statement.compute_sources(run, &mut scans);
+    let with_probes = |scan: Scan| {
+        let indexes = plan.table(scan.table).map(IndexCodec::specials).unwrap_or_default();
+        let probes = indexes
+            .iter()
+            .filter_map(|index| Some((index.descriptor.id, part.statement.probe(run, &scan, index.definition()?)?)))
+            .collect();
+        (scan, probes)
+    };
+    scans.into_iter().map(with_probes).collect()
+}
+
+/// The lookup of rows in `member`. The probes are of the table that the statement names, and a partition has indexes like that table's.
+fn lookup((named, member): (&Table, &Table), probes: &Probes, conditions: &[Condition]) -> Option<Lookup> {
+    let codecs = IndexCodec::specials(member);
+    let by_probe = |(id, probe): &(u32, Probe)| {
+        let probed = named.special_indexes.iter().find(|index| index.id == *id)?;
+        let own = member.special_indexes.iter().find(|own| own.public && own.is_like(probed))?;
+        Lookup::by_probe(member, codecs.iter().find(|codec| codec.descriptor.id == own.id)?, probe, conditions)
+    };
+    let all: Vec<Lookup> =
+        Lookup::by_opaque_key(member, conditions).into_iter().chain(probes.iter().filter_map(by_probe)).collect();
+    (!all.is_empty()).then_some(Lookup::All(all))
+}
+
+fn column_names(table: &Table, places: impl Iterator<Item = usize>) -> String {
+    Vec::from_iter(places.filter_map(|at| table.visible().nth(at)).map(|(_, column)| column.name.as_str())).join(", ")
+}
+
+fn index_names(lookup: &Lookup) -> String {
+    format!("index {}", Vec::from_iter(lookup.indexes()).join(", "))
+}
+
+fn line(table: &Table, by: Option<&str>) -> String {
+    by.map_or_else(
+        || format!("  All rows of {}", table.shown_name()),
+        |by| format!("  Rows of {} by {by}", table.shown_name()),
+    )
+}
+
+/// What EXPLAIN shows of a plan, and whether it reads an index that only the row engine can read.
+pub fn explained_rows(plan: &RowPlan, facts: pg::Facts) -> (Vec<String>, bool) {
+    let run = pg::Run { parameters: Vec::new(), facts, host: Box::new(pg::NoHost), written: Vec::new() };
+    let (mut lines, mut looks_up) = (vec![ROW_ENGINE.to_owned()], false);
+    for (scan, probes) in plan.parts.iter().flat_map(|part| probed(plan, part, &run)) {
+        let Some(table) = plan.table(scan.table) else { continue };
+        let by_index = lookup((table, table), &probes, &[]).as_ref().map(index_names);
+        looks_up |= by_index.is_some();
+        let by_key = (!scan.equal.is_empty()).then(|| column_names(table, scan.equal.iter().map(|(at, _)| *at)));
+        lines.push(line(table, by_index.or(by_key).as_deref()));
+    }
+    (lines, looks_up)
+}
+
+pub(super) fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Option<Vec<(PgType, Datum)>> {
     let pg_type = PgType::from_oid(oid)?;
     let datum = |value: &Value| Some((pg_type, values::datum(value.clone(), pg_type.plain()).ok()?));
     // Nothing is equal to NULL.
@@ -215,18 +309,13 @@ fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Option<Vec<(P
 /// The rows with these values, by key or index; `None` when neither begins with the columns.
 async fn narrow(
     table: &Table,
-    conditions: Vec<Condition>,
+    conditions: &[Condition],
     catalog: &CatalogSnapshot,
     (work, left): (&Work<'_>, &mut usize),
 ) -> SqlResult<Option<Vec<Found>>> {
     let is_opaque =
         |(at, _): &Condition| table.visible().nth(*at).is_some_and(|(_, known)| known.column_type.is_opaque());
-    if conditions.iter().any(is_opaque)
-        && let Some(rows) = by_opaque_key(table, &conditions, work).await?
-    {
-        return Ok(Some(rows));
-    }
-    let conditions: Vec<Condition> = conditions.into_iter().filter(|condition| !is_opaque(condition)).collect();
+    let conditions: Vec<Condition> = conditions.iter().filter(|condition| !is_opaque(condition)).cloned().collect();
     if conditions.is_empty() {
         return Ok(None);
     }
@@ -252,56 +341,6 @@ async fn narrow(
     let codec = TableCodec::new(table);
     let found = |row: &[Datum]| Ok(Found { key: codec.key(row)?, row: row.to_vec() });
     datums.chunks(table.columns.len()).map(found).collect::<SqlResult<_>>().map(Some)
-}
-
-/// The beginnings of the keys that rows with these values have; `None` unless the beginnings reach an opaque column.
-fn beginnings(table: &Table, form: &KeyForm, conditions: &[Condition], work: &Work<'_>) -> Option<Vec<Bytes>> {
-    let (mut all, mut has_opaque) = (vec![Vec::new()], false);
-    for (at, _) in form.columns() {
-        let (place, of) = (table.visible().position(|(known, _)| known == *at), table.columns[*at].column_type);
-        let fits = |(column, values): &&Condition| Some(*column) == place && values.len() * all.len() <= MAX_VALUES;
-        let Some((_, values)) = conditions.iter().find(fits) else { break };
-        let typed = values.iter().map(|(_, value)| cast(value.clone(), of.pg_type.plain(), true, work.settings).ok());
-        let values: Vec<Datum> = typed.collect::<Option<_>>()?;
-        let longer = |value: &Datum, begin: &Vec<Datum>| begin.iter().chain([value]).cloned().collect::<Vec<_>>();
-        all = all.iter().flat_map(|begin| values.iter().map(move |value| longer(value, begin))).collect();
-        has_opaque |= of.is_opaque();
-    }
-    has_opaque.then(|| all.iter().map(|values| form.key_of(values).ok()).collect()).flatten()
-}
-
-/// Reads by a key or index that has a column of an extension's type, which key plans do not compare.
-///
-/// `None` when there is no such key, or when the rows are many.
-async fn by_opaque_key(table: &Table, conditions: &[Condition], work: &Work<'_>) -> SqlResult<Option<Vec<Found>>> {
-    let indexes = table.indexes.iter().filter(|index| index.public).map(|index| Some(IndexCodec::new(table, index)));
-    let way = std::iter::once(None).chain(indexes).find_map(|index: Option<IndexCodec>| {
-        let form = index.as_ref().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
-        Some((index, beginnings(table, &form, conditions, work)?))
-    });
-    let Some((index, beginnings)) = way else { return Ok(None) };
-    let (txn, mut keys) = (work.reader.txn(table.storage_id), Vec::new());
-    for start in beginnings {
-        let range = KeyRange::new(start.clone(), prefix_end(&start));
-        let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });
-        while let Some(page) = scan.next_page().await? {
-            for (key, value) in page.rows {
-                keys.push(index.as_ref().map_or_else(|| Ok(key.clone()), |index| index.row_key(&key, &value))?);
-            }
-            if keys.len() > MAX_VALUES {
-                return Ok(None);
-            }
-        }
-    }
-    let (codec, mut found) = (TableCodec::new(table), Vec::new());
-    let values = if keys.is_empty() { Vec::new() } else { txn.get_many(&keys).await? };
-    for (key, value) in keys.into_iter().zip(values) {
-        match value {
-            Some(value) => found.push(Found { row: codec.decode(&key, &value)?, key }),
-            None => may_be_gone(txn)?,
-        }
-    }
-    Ok(Some(found))
 }
 
 /// The values of the rows. 54000 when a range has more bytes than are `left`.

@@ -29,7 +29,7 @@ use super::{
     host::{Ask, Caller, SessionHost, Within},
     locks, names,
     plan::{Part, RowChange, RowPlan},
-    read::{self, Found},
+    read::{self, Found, Probes},
     triggers::Queue,
     write,
 };
@@ -272,21 +272,18 @@ impl<'s> Run<'s> {
     }
 
     /// The scans of each part, with the values of the expressions that columns are compared with.
-    async fn scans(&self) -> SqlResult<Vec<Vec<pg::Scan>>> {
-        let mut scans: Vec<_> = self.plan.parts.iter().map(|part| part.scans.clone()).collect();
-        if !scans
-            .iter()
-            .flatten()
-            .flat_map(|scan| &scan.equal)
-            .any(|(_, source)| matches!(source, pg::Source::Computed(_)))
-        {
-            return Ok(scans);
+    async fn scans(&self) -> SqlResult<Vec<Vec<(pg::Scan, Probes)>>> {
+        let plan = Arc::clone(&self.plan);
+        let computes = |scan: &pg::Scan| {
+            scan.equal.iter().any(|(_, source)| matches!(source, pg::Source::Computed(_)))
+                || plan.table(scan.table).is_some_and(|table| !table.special_indexes.is_empty())
+        };
+        if !plan.parts.iter().flat_map(|part| &part.scans).any(computes) {
+            let plain =
+                |scan: &pg::Scan| (pg::Scan { equal: scan.equal.clone(), conditions: Vec::new(), ..*scan }, Vec::new());
+            return Ok(plan.parts.iter().map(|part| part.scans.iter().map(plain).collect()).collect());
         }
-        self.on_thread(move |part, run| {
-            scans.iter_mut().for_each(|scans| part.statement.compute_sources(run, scans));
-            Ok(scans)
-        })
-        .await
+        self.on_thread(move |_, run| Ok(plan.parts.iter().map(|part| read::probed(&plan, part, run)).collect())).await
     }
 
     /// 42501 for a row of `member` that the policies of the statement's table forbid.

@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::ast::{
     AlterIndexOperation, AlterTable, DateTimeField, DiscardObject, Expr, Ident, ObjectType, Reset, Set, Statement,
     TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
 };
+use futures::FutureExt;
 use pg::access::AccessChange;
 
 use super::{
@@ -33,7 +34,7 @@ use crate::{
     eval::{Compiler, ParamTypes, Refusal},
     name::{RelationName, folded, quoted},
     notify::Change,
-    query::{catalog::oids, explain},
+    query::catalog::oids,
     row_engine,
     statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
     table_locks::Mode,
@@ -418,40 +419,6 @@ impl Session {
         Ok(Running::done("PREPARE"))
     }
 
-    /// EXPLAIN.
-    pub(super) async fn explain_statement(&mut self, inner: &InnerStatement) -> SqlResult<Running> {
-        let (snapshot, facts) = (self.snapshot(), self.facts());
-        let now_us = self.open(false)?.now_us;
-        let settings = self.settings.format.clone();
-        let InnerStatement { sql, at, command } = inner;
-        let plan = self.gateway.planner().plan(sql, command, &snapshot, self.said(&[], &facts));
-        let plan = plan.map_err(|error| error.shifted(*at))?;
-        plan.check_privileges()?;
-        let clock = Arc::clone(&self.gateway.config().clock);
-        match &plan.kind {
-            PlanKind::Key(plan) => {
-                let env = crate::eval::Env { row: &[], params: &[], now_us, settings: &settings };
-                let lines = explain::explain_key(plan, self.gateway.client(), &env).await?;
-                Ok(self.lines(lines))
-            }
-            PlanKind::Rows(plan) => {
-                let around = (&self.backend, &clock, self.gateway.client());
-                let lines = row_engine::explained(plan, (&settings, now_us), around).await;
-                let lines = lines.or_else(|error| match error.sqlstate {
-                    SqlState::FEATURE_NOT_SUPPORTED => Ok(plan.explain()),
-                    _ => Err(error),
-                })?;
-                Ok(self.lines(lines))
-            }
-            _ => Err(SqlError::unsupported("EXPLAIN of such a statement")),
-        }
-    }
-
-    /// EXPLAIN's result.
-    fn lines(&self, lines: Vec<String>) -> Running {
-        self.text_rows("EXPLAIN", lines.into_iter().map(|line| vec![Datum::text(line)]).collect())
-    }
-
     /// CREATE TABLE. PostgreSQL's own analysis checks generated columns, and finds the place of an error in the text.
     pub(super) async fn create_table(&mut self, statement: &Statement, sql: &str, single: bool) -> SqlResult<Running> {
         let (catalog, facts) = (self.snapshot(), self.facts());
@@ -560,7 +527,7 @@ impl Session {
         Arc::make_mut(&mut pending.catalog).search(searched);
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
-        let tag = self.apply(&mut pending, statement, &alone).await?;
+        let tag = self.apply(&mut pending, statement, &alone).boxed().await?;
         object::check_changed(&before, &pending)?;
         owner::settle(&before, &mut pending)?;
         authorize::defaults(&before, &pending)?;

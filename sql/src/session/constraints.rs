@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
+
 use super::{Session, TransactionStatus, portal::Running, run::guarded, settings::REPLICATION_ROLE};
 use crate::{
     catalog::CatalogSnapshot,
@@ -57,7 +59,7 @@ impl Session {
         if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
-        Box::pin(self.fire_deferred(all)).await?;
+        self.fire_deferred(all).boxed().await?;
         let links = self.links(sql)?;
         let now_us = self.open(false)?.now_us;
         let (reader, _) = self.reader().await?;

@@ -37,6 +37,7 @@ mod copy;
 mod create_as;
 mod create_like;
 mod cursor;
+mod explain;
 mod extended;
 mod identity;
 mod idle_settings;
@@ -165,6 +166,7 @@ impl Session {
             tables,
             cursors: Default::default(),
             procedure_catalog: None,
+            profile: None,
         };
         let mut session = Session {
             gateway,

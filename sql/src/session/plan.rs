@@ -424,7 +424,7 @@ impl StatementPlanner {
             }
             Command::Explain(explain) => {
                 let plan = StatementPlan::plain(PlanKind::Explain(Arc::clone(explain)));
-                let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", PgType::Text)]);
+                let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
                 return Ok(StatementPlan { fields: Some(fields), ..plan });
             }
             Command::Prepare(prepare) => return Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),

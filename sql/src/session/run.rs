@@ -147,13 +147,7 @@ impl Session {
                 let types = portal.plan.param_types.clone();
                 self.declare((&declare, &portal.prepared.sql), types, portal.params.clone()).await
             }
-            PlanKind::Explain(explain) => {
-                let lines = Box::pin(self.explain_statement(&explain.inner)).await?;
-                if single {
-                    self.rollback();
-                }
-                Ok(lines)
-            }
+            PlanKind::Explain(explain) => self.explain_statement(&explain, single).await,
             PlanKind::Prepare(prepare) => self.prepare_named(&prepare, &portal.prepared.sql),
             PlanKind::Fetch(fetch) => self.fetch_from(&fetch).await,
             PlanKind::Key(_) | PlanKind::Rows(_) => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use kv::{CommitOptions, DetachedRows, Floor, Txn};
 use parking_lot::Mutex;
 
@@ -101,6 +102,8 @@ pub(super) struct Transaction {
     pub cursors: pg::refcursors::SharedCursors,
     /// The catalog of the transaction that a procedure has begun during the client's statement. Such a statement must not run again.
     pub procedure_catalog: Option<Arc<CatalogSnapshot>>,
+    /// Where the running statement records its reads, for EXPLAIN ANALYZE.
+    pub profile: Option<Arc<crate::query::profile::Profile>>,
 }
 
 /// 25P02.
@@ -225,7 +228,7 @@ impl Session {
         if let Some(reader) = &self.open(false)?.reading {
             return Ok((reader.clone(), None));
         }
-        let reader = Reader::new(self.txn().await?);
+        let reader = Reader::new(self.txn().await?).with_profile(self.transaction.profile.clone());
         let open = self.open(false)?;
         let unpublished: Arc<[u32]> = match &open.pending {
             Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
@@ -284,7 +287,7 @@ impl Session {
         }
         let mut ready = self.check_deferred("COMMIT", true).await;
         if ready.is_ok() && self.has_temporary {
-            ready = Box::pin(self.run_commit_actions()).await;
+            ready = self.run_commit_actions().boxed().await;
         }
         if let Err(error) = ready {
             self.rollback();

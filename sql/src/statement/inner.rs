@@ -28,6 +28,21 @@ pub struct InnerStatement {
 pub struct ExplainStatement {
     /// What is explained.
     pub inner: InnerStatement,
+    /// ANALYZE: the statement runs.
+    pub analyze: bool,
+    /// TIMING: each node shows its time.
+    pub timing: bool,
+    /// SUMMARY: the times of planning and execution follow.
+    pub summary: bool,
+    /// FORMAT JSON.
+    pub json: bool,
+}
+
+impl ExplainStatement {
+    /// The type of the result's column.
+    pub fn result_type(&self) -> PgType {
+        PgType::from_oid(pg::oid::JSON).filter(|_| self.json).unwrap_or(PgType::Text)
+    }
 }
 
 /// PREPARE.
@@ -49,18 +64,22 @@ impl InnerStatement {
     }
 }
 
-/// Parses an EXPLAIN. 0A000 for one that runs the statement, or wants its plan in another form than text.
+/// Parses an EXPLAIN. 0A000 for XML and YAML.
 pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
     let explain = pg::Explain::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    explain.options.iter().try_for_each(check_option)?;
-    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)? })
+    let last = |name: &str| explain.options.iter().rfind(|option| option.name == name);
+    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean);
+    let analyze = is_on("analyze", false)?;
+    explain.options.iter().try_for_each(|option| check_option(option, analyze))?;
+    let json = last("format").map(copy::word).transpose()?.is_some_and(|format| format == "json");
+    let (timing, summary) = (is_on("timing", analyze)?, is_on("summary", analyze)?);
+    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, analyze, timing, summary, json })
 }
 
-/// What the others show FlareDB has no figures for.
-fn check_option(option: &SaidOption) -> SqlResult<()> {
+/// VERBOSE, COSTS, SETTINGS, BUFFERS and WAL are accepted and add nothing.
+fn check_option(option: &SaidOption, analyze: bool) -> SqlResult<()> {
     match option.name.as_str() {
-        "analyze" if copy::boolean(option)? => Err(SqlError::unsupported("EXPLAIN ANALYZE")),
-        "wal" | "timing" if copy::boolean(option)? => {
+        "wal" | "timing" if copy::boolean(option)? && !analyze => {
             let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
@@ -68,8 +87,8 @@ fn check_option(option: &SaidOption) -> SqlResult<()> {
             copy::boolean(option).map(drop)
         }
         "format" => match &option.said {
-            Said::Text(text) if text == "text" => Ok(()),
-            Said::Text(text) if ["json", "xml", "yaml"].contains(&text.as_str()) => {
+            Said::Text(text) if text == "text" || text == "json" => Ok(()),
+            Said::Text(text) if ["xml", "yaml"].contains(&text.as_str()) => {
                 Err(SqlError::unsupported(format!("EXPLAIN (FORMAT {})", text.to_uppercase())))
             }
             _ => {
@@ -102,8 +121,8 @@ mod tests {
     fn options_that_wait_are_named() {
         let refusal = |options: &str| explain(&format!("explain ({options}) select 1")).unwrap_err().message.clone();
         assert!(explain("explain (costs off, verbose, format text) select 1").is_ok());
-        assert!(refusal("analyze").contains("EXPLAIN ANALYZE"));
-        assert!(refusal("format json").contains("EXPLAIN (FORMAT JSON)"));
+
+        assert!(refusal("format xml").contains("EXPLAIN (FORMAT XML)"));
         assert_eq!(refusal("timing"), "EXPLAIN option TIMING requires ANALYZE");
         assert_eq!(refusal("colour"), "unrecognized EXPLAIN option \"colour\"");
         assert_eq!(refusal("costs maybe"), "costs requires a Boolean value");

@@ -21,7 +21,7 @@ use crate::{
 impl Integrity<'_> {
     /// Triggers or generated columns have a word in the action.
     fn is_computed(&self, child: &Table, key: &ForeignKeyDescriptor, deleting: bool) -> SqlResult<bool> {
-        let names = names::all("", &self.links.catalog)?;
+        let names = names::around(child, &self.links.catalog)?;
         let visible: Vec<usize> = child.visible().map(|(at, _)| at).collect();
         let columns = key.columns.iter().filter_map(|at| visible.iter().position(|known| known == at));
         let kind = if deleting { WriteKind::Delete } else { WriteKind::Update };

@@ -154,6 +154,7 @@ impl Plan {
     pub async fn start(&self, reader: Reader) -> SqlResult<Rows> {
         let (slot, source) = (Slot::new(), Source::new(reader, Arc::clone(&self.clock), Arc::clone(&self.backend)));
         let physical = engine::physical(&self.logical, &slot).await.map_err(planned)?;
+        source.reader().profile().into_iter().for_each(|profile| profile.runs(&physical));
         slot.fill(Arc::new(Run { source: Arc::new(source) }));
         let stream = execute_stream(physical, engine::task_context(&slot)).map_err(from_datafusion)?;
         Ok(Rows::of(stream))

@@ -186,7 +186,9 @@ fn pg_class(snapshot: &CatalogSnapshot) -> SystemTable {
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
         let temporary = view.schema.starts_with(TEMPORARY);
         let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
-        push_relation(&mut rows, &Relation { temporary, options: &options, ..relation });
+        let has_triggers =
+            snapshot.objects().any(|known| known.kind == pg::ObjectKind::Trigger && known.objects.contains(&view.id));
+        push_relation(&mut rows, &Relation { temporary, has_triggers, options: &options, ..relation });
     }
     rows.extend(made::of_types(snapshot, &rows, "pg_class", "oid"));
     rows.extend(SYSTEM.clone());
@@ -264,7 +266,7 @@ fn index_rows(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<IndexR
             unique: index.unique,
             nulls_distinct: index.nulls_distinct,
             immediate: true,
-            valid: true,
+            valid: index.public,
             // 0 for an expression.
             positions: positions.map(|at| at.unwrap_or(usize::MAX)).collect(),
             shown: Some(functions::special_definition(snapshot, table, index)),

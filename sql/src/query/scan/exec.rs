@@ -19,6 +19,7 @@ use datafusion::{
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
         execution_plan::{Boundedness, EmissionType},
+        metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet},
         stream::RecordBatchStreamAdapter,
     },
 };
@@ -95,6 +96,7 @@ pub struct RegionScan {
     shape: Arc<RowShape>,
     slot: Slot,
     properties: Arc<PlanProperties>,
+    metrics: ExecutionPlanMetricsSet,
 }
 
 impl RegionScan {
@@ -128,6 +130,7 @@ impl RegionScan {
             limit,
             shape,
             slot,
+            metrics: ExecutionPlanMetricsSet::new(),
         })
     }
 
@@ -242,7 +245,12 @@ impl ExecutionPlan for RegionScan {
             shape: Arc::clone(&self.shape),
             slot: self.slot.clone(),
             properties: Arc::clone(&self.properties),
+            metrics: ExecutionPlanMetricsSet::new(),
         }))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
     }
 
     fn execute(&self, partition: usize, _context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
@@ -258,7 +266,12 @@ impl ExecutionPlan for RegionScan {
             limit: self.limit,
             source: Arc::clone(&self.slot.run()?.source),
         };
-        let batches = stream::once(share.batches()).try_flatten();
+        let metric = || MetricBuilder::new(&self.metrics);
+        let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
+        let batches = stream::once(share.batches()).try_flatten().inspect_ok(move |batch| {
+            rows.add(batch.num_rows());
+            bytes.add(batch.get_array_memory_size());
+        });
         let schema = Arc::clone(self.shape.schema());
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
     }

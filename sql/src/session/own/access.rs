@@ -126,14 +126,15 @@ impl Session {
             let now = self.snapshot();
             if now.securable(object.oid).is_some() {
                 let text = drop_statement(&now, object)?;
-                self.run_as(POSTGRES_OID, &[], &[text]).await?;self.notices.truncate(notices);
+                self.run_as(POSTGRES_OID, &[], &[text]).await?;
+                self.notices.truncate(notices);
                 if !cascade {
                     let changed = self.open(false)?.pending.as_ref().map(|pending| Arc::clone(&pending.catalog));
                     changed.iter().try_for_each(|after| check_restricted((&now, after), object, &owned))?;
                 }
             }
         }
-        
+
         Ok(())
     }
 

@@ -1,0 +1,120 @@
+//! EXPLAIN. With ANALYZE the statement runs as it always does, and a [`Profile`] records the way that it took.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::{
+    Session, Step,
+    plan::{PlanKind, StatementPlan},
+    portal::{Portal, Prepared, Progress, Running, Tag},
+    step::RowShape,
+};
+use crate::{
+    error::{SqlError, SqlResult, SqlState},
+    eval::Env,
+    keyplan::run::Rows,
+    query::{
+        explain,
+        profile::{self, Line, Profile},
+    },
+    row_engine,
+    statement::{ExplainStatement, InnerStatement},
+    types::{Datum, values},
+};
+
+impl Session {
+    /// Runs an EXPLAIN. `single`: outside of a transaction and alone in its message.
+    pub(super) fn explain_statement<'a>(
+        &'a mut self,
+        explain: &'a ExplainStatement,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            self.open(false)?;
+            let (InnerStatement { sql, at, command }, clock) =
+                (&explain.inner, Arc::clone(&self.gateway.config().clock));
+            let began = clock.now();
+            let prepared =
+                self.prepare_command(sql.clone(), command.clone(), Vec::new()).map_err(|error| error.shifted(*at))?;
+            prepared.plan.check_privileges()?;
+            let (planned, mut times) = (clock.now(), Vec::new());
+            let mut lines = match explain.analyze {
+                true => self.analyzed(prepared).await?,
+                false => self.planned(&prepared.plan).await?,
+            };
+            if explain.summary {
+                times.push(("Planning Time", planned.since(began)));
+                times.extend(explain.analyze.then(|| ("Execution Time", clock.now().since(planned))));
+            }
+            lines.iter_mut().filter(|_| !explain.timing).for_each(|line| line.time = None);
+            if single {
+                self.commit().await?;
+            }
+            let column_type = explain.result_type().plain();
+            let datums = match explain.json {
+                true => vec![values::datum(pg::Value::Text(profile::json(&lines, &times)), column_type)?],
+                false => profile::text(&lines, &times).into_iter().map(Datum::text).collect(),
+            };
+            let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
+            Ok(super::run::few(shape, Rows { count: datums.len(), datums }, Tag::Fixed("EXPLAIN".to_owned())))
+        })
+    }
+
+    async fn planned(&mut self, plan: &StatementPlan) -> SqlResult<Vec<Line>> {
+        let (now_us, settings) = (self.now_us(), self.settings.format.clone());
+        let lines = match &plan.kind {
+            PlanKind::Key(plan) => {
+                explain::explain_key(
+                    plan,
+                    self.gateway.client(),
+                    &Env { row: &[], params: &[], now_us, settings: &settings },
+                )
+                .await?
+            }
+            PlanKind::Rows(plan) => match row_engine::explained_rows(plan, self.facts()) {
+                (lines, true) => lines,
+                (lines, false) => {
+                    let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
+                    let over_columns = row_engine::explained(plan, (&settings, now_us), around).await;
+                    over_columns.or_else(|error| {
+                        if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED { Ok(lines) } else { Err(error) }
+                    })?
+                }
+            },
+            _ => return Err(SqlError::unsupported("EXPLAIN of such a statement")),
+        };
+        Ok(lines.into_iter().map(Line::new).collect())
+    }
+
+    /// Runs the statement and drops its rows.
+    async fn analyzed(&mut self, prepared: Prepared) -> SqlResult<Vec<Line>> {
+        crate::statement::check_no_parameters(&prepared.sql)?;
+        let mut lines = if matches!(prepared.plan.kind, PlanKind::Rows(_)) {
+            Vec::new()
+        } else {
+            self.planned(&prepared.plan).await?
+        };
+        let profile = Arc::new(Profile::new(Arc::clone(&self.gateway.config().clock)));
+        let (mut portal, began) = (Portal::new(Arc::new(prepared), Vec::new()), profile.now());
+        self.transaction.profile = Some(Arc::clone(&profile));
+        let started = self.start(&mut portal, false).await;
+        self.transaction.profile = None;
+        portal.progress = Progress::Running(Box::new(started?));
+        let tag = loop {
+            match self.advance(&mut portal, &mut None).await? {
+                Some(Step::Rows(_)) => {}
+                Some(Step::Done(tag)) => break tag,
+                _ => return Err(SqlError::internal("an explained statement has ended without a tag")),
+            }
+        };
+        let time = profile.now().since(began);
+        if lines.is_empty() {
+            lines = profile.lines(self.gateway.client()).await?;
+        }
+        if let Some(top) = lines.first_mut() {
+            (top.rows, top.time) = (tag.rsplit(' ').next().and_then(|count| count.parse().ok()), Some(time));
+        }
+        Ok(lines)
+    }
+}
