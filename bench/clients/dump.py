@@ -39,6 +39,17 @@ CREATE TABLE visit_other PARTITION OF visit DEFAULT;
 CREATE TABLE base (a int);
 CREATE TABLE heir (b int) INHERITS (base);
 CREATE RULE kept AS ON DELETE TO base DO INSTEAD NOTHING;
+CREATE FUNCTION skipped() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = public AS $$BEGIN RETURN NULL; END$$;
+CREATE TRIGGER skipped INSTEAD OF DELETE ON shop.sold FOR EACH ROW EXECUTE FUNCTION skipped();
+CREATE CONSTRAINT TRIGGER late AFTER UPDATE ON book DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION skipped();
+CREATE TRIGGER gone AFTER DELETE ON book REFERENCING OLD TABLE AS removed EXECUTE FUNCTION skipped();
+ALTER TABLE book ENABLE ALWAYS TRIGGER gone, ADD CONSTRAINT short CHECK (length(title) < 99) NOT VALID, ENABLE ROW LEVEL SECURITY;
+CREATE POLICY cheap ON book FOR SELECT TO dump_reader USING (price < 5);
+ALTER TABLE author OWNER TO dump_reader;
+GRANT USAGE ON SCHEMA shop TO dump_reader;
+GRANT SELECT, UPDATE (title) ON book TO dump_reader WITH GRANT OPTION;
+REVOKE ALL ON FUNCTION skipped() FROM PUBLIC;
+ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT SELECT ON TABLES TO dump_reader;
 COMMENT ON TABLE book IS 'what is sold';
 COMMENT ON COLUMN book.title IS 'as printed';
 INSERT INTO shop.sale (kind, place, buyer, book, tags, hours) VALUES ('verse', '(3,"left, low")', 'Eve', 1, '{a,"b c"}', '[1,2.5)');
@@ -60,6 +71,7 @@ SELECT shop.count_of('verse'), nextval('shop.tickets');
 INSERT INTO public.author (name) VALUES ('next') RETURNING id;
 INSERT INTO public.book (title, author) VALUES ('next', 3) RETURNING *;
 """
+ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
 # The server's version, a word that is new in each dump, and a setting of pg_dump 17 and later that version 15 does not have.
 OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict|SET transaction_timeout) .*\n", re.MULTILINE)
@@ -110,6 +122,8 @@ def go_round(first, servers):
 def problem(port, postgres):
     """Nothing, or what went wrong between the server at `port` and the PostgreSQL at the other one."""
     try:
+        for server in {port, postgres}:
+            psql(server, "postgres", ROLE)
         for first in (port, postgres):
             go_round(first, (port, postgres))
     except Wrong as wrong:

@@ -3,7 +3,7 @@ create schema looked;
 set search_path = looked;
 create extension pg_trgm;
 create type state as enum ('new', 'open', 'done');
-create table doc (id int primary key, mail varchar(400), body jsonb, tags text[], sizes int[], state state, gone date, flag bool, owner int);
+create table doc (id int primary key, mail varchar(500), body jsonb, tags text[], sizes int[], state state, gone date, flag bool, owner int);
 create function word(n int) returns text language sql immutable
   as $$ select (array['Alpha', 'beta', 'GAMMA ray', 'running dogs', 'a_b%c', '', repeat('long', 60) || 'x', repeat('long', 60) || 'y', null])[n % 9 + 1] $$;
 create function body(n int) returns jsonb language sql immutable as $$ select case n % 7
