@@ -74,7 +74,7 @@ create table seat (id int primary key, t ticket, s small, more even[]);
 insert into seat (id) values (1) returning *;
 insert into seat (id, s) values (2, null);
 insert into seat (id, s) values (2, 3);
-insert into seat (id, more) values (2, array[1]);
+insert into seat (id, t, more) values (2, 0, array[1]);
 update seat set s = null where id = 1;
 \set VERBOSITY terse
 copy seat (id, s) from stdin;
@@ -115,6 +115,34 @@ insert into person values ('cy');
 drop table person;
 reset role;
 drop extension citext;
+
+-- Defaults, checks and indexes follow the names of types and functions.
+\set VERBOSITY terse
+create type stage as enum ('new', 'done');
+create function twice(int) returns int immutable language sql as 'select 2 * $1';
+create table task (n int default twice(1) check (twice(n) > 0), stage stage default 'new'::altered.stage);
+create unique index on task (twice(n)) where stage = 'new'::stage;
+alter type stage rename to "Phase";
+alter function twice rename to doubled;
+insert into task default values returning *;
+insert into task default values;
+insert into task values (-1);
+create domain level as int;
+create index on task ((n::level));
+drop domain level;
+create index on task (n) where now() > '2000-01-01';
+
+-- A default may read tables, and needs the privilege EXECUTE.
+create function tasks() returns bigint security definer language sql as 'select count(*) from altered.task';
+create table report (id int primary key, tasks bigint default tasks());
+insert into report values (1) returning *;
+revoke all on function tasks from public;
+grant usage on schema altered to installer;
+grant all on report to installer;
+set role installer;
+insert into report values (2);
+reset role;
+select 'Ärger' ilike 'äR%', 'Ärger' not ilike '_RGER', 'ΣΑΣ'::char(3) ilike 'σ%';
 
 set client_min_messages = warning;
 drop schema altered cascade;

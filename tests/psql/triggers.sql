@@ -122,6 +122,21 @@ set session_replication_role = replica;
 reset role;
 drop role loader;
 
+-- The action of a foreign key runs as the owner of the child table.
+create role tenant;
+grant usage on schema fired to tenant;
+create table house (id int primary key);
+create table room (house int references house on delete cascade);
+alter table room owner to tenant;
+create function whose() returns trigger language plpgsql as $$ begin raise notice 'as %', current_user; return old; end $$;
+create trigger whose before delete on room for each row execute function whose();
+insert into house values (1);
+insert into room values (1);
+delete from house;
+select current_user;
+drop owned by tenant;
+drop role tenant;
+
 -- Built-in trigger functions.
 create table page (title text, body text, words tsvector);
 create trigger words before insert or update on page for each row execute function tsvector_update_trigger(words, 'pg_catalog.english', title, body);

@@ -44,7 +44,7 @@ fn psql(port: &Port, user: &str, password: &str, more: &str) -> Result<String, S
 async fn who_knows_the_password_has_a_session() {
     let port = Port::open().await;
     let log_in = |user, password| psql(&port, user, password, "sslmode=disable");
-    assert_eq!(log_in("ann", ""), Ok("ann".to_owned()), "nobody has a password yet");
+    assert_eq!(log_in("postgres", ""), Ok("postgres".to_owned()), "nobody has a password yet");
     let mut session = with_passwords(&port).await;
     assert_eq!(log_in("ann", "pencil"), Ok("ann".to_owned()));
     assert_eq!(log_in("postgres", "crayon"), Ok("postgres".to_owned()));
@@ -66,14 +66,15 @@ async fn who_knows_the_password_has_a_session() {
     say(&mut session, &["DROP ROLE ann"]).await;
     failed("ann", "pencil");
     say(&mut session, &["ALTER ROLE postgres PASSWORD NULL"]).await;
-    assert_eq!(log_in("ann", ""), Ok("ann".to_owned()), "nobody has a password any more");
+    assert_eq!(log_in("postgres", ""), Ok("postgres".to_owned()), "nobody has a password any more");
+    refused("ann", "", "role \"ann\" does not exist");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_asks_for_the_password_as_soon_as_it_is_set() {
     let port = Port::open().await;
     let other = port.beside().await;
-    assert_eq!(psql(&other, "ann", "", "sslmode=disable"), Ok("ann".to_owned()));
+    assert_eq!(psql(&other, "postgres", "", "sslmode=disable"), Ok("postgres".to_owned()));
     with_passwords(&port).await;
     assert_eq!(psql(&other, "ann", "pencil", "sslmode=disable"), Ok("ann".to_owned()));
     assert!(psql(&other, "ann", "crayon", "sslmode=disable").is_err());

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use rupg_analyze::{ExprKind, MatchKind, MergeClause, Params, Query};
+use rupg_analyze::{Expr, ExprKind, MatchKind, MergeClause, Params, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 
@@ -145,6 +145,7 @@ impl Statement {
         query.perms.clear();
         base_type::retype(&mut query, names.catalog(), declared);
         base_type::lower(&mut query, names.catalog())?;
+        each_query(&mut query, &mut |query| check_elements(query, names));
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
@@ -173,6 +174,29 @@ impl Statement {
             _ => nested_aggregate(query).map_or(Ok(()), Err),
         }
     }
+}
+
+/// Has casts to an array of a domain check each element. The analyser only relabels such an array.
+fn check_elements(query: &mut Query, names: &Names) {
+    let domain_of = |array: u32| {
+        let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
+        Some((element.oid, element.domain.as_ref()?.base))
+    };
+    query.each_expr_mut(0, &mut |expr, _| {
+        expr.each_mut(0, &mut |expr, _| {
+            if let ExprKind::Relabel(arg, form) = &expr.kind
+                && let Some((domain, base)) = domain_of(expr.ty).filter(|_| arg.ty != expr.ty)
+            {
+                let checked = ExprKind::CoerceToDomain(Box::new(Expr::new(ExprKind::CaseTest, base)), *form);
+                expr.kind = ExprKind::ArrayCoerce {
+                    arg: arg.clone(),
+                    element: Box::new(Expr::new(checked, domain)),
+                    form: *form,
+                };
+            }
+            false
+        });
+    });
 }
 
 fn by_source(clause: &MergeClause) -> bool {

@@ -584,6 +584,29 @@ impl Names {
     }
 }
 
+/// An expression with another name for a function that it calls, or for a type that it casts to.
+pub fn with_new_name(text: &str, kind: ObjectKind, (old, new): (&str, &str)) -> Result<String> {
+    let (mut lexer, mut before) = (rupg_sql::Lexer::new(text), Vec::<&str>::new());
+    let (mut renamed, mut copied) = (String::new(), 0);
+    loop {
+        let token = lexer.next_token()?;
+        if token.kind == 0 {
+            return Ok(renamed + &text[copied..]);
+        }
+        let word = &text[token.start..token.end];
+        let is_placed = match (kind, &before[..]) {
+            (ObjectKind::Function, _) => text[token.end..].starts_with('('),
+            (_, [.., "::" | "AS"] | [.., "::" | "AS", _, "."]) => true,
+            _ => false,
+        };
+        if is_placed && (word.to_ascii_lowercase() == old || word == format!("\"{old}\"")) {
+            renamed.extend([&text[copied..token.start], &quoted(new)]);
+            copied = token.end;
+        }
+        before.push(word);
+    }
+}
+
 /// The statement is COMMENT ON.
 pub fn is_comment(statement: &str) -> bool {
     statement.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("comment"))

@@ -15,7 +15,7 @@ pub(crate) const PG_CATALOG: u32 = 11;
 /// `pg_namespace.oid` of `public`.
 pub(crate) const PUBLIC: u32 = 2200;
 /// `pg_authid.oid` of the user that owns everything here; who may do what is asked elsewhere.
-pub(crate) const OWNER: u32 = 10;
+pub const OWNER: u32 = 10;
 /// `pg_namespace.oid` of `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13_207;
 pub(crate) const INFORMATION_SCHEMA_NAME: &str = "information_schema";

@@ -39,6 +39,8 @@ enum Run {
     Fifteen(fn(&[Value]) -> Result<Option<Value>>),
     /// The value of newer versions, changed to that of PostgreSQL 15.
     Amended(fn(Value) -> Value),
+    /// With its texts in lower case. The crates behind the door fold ASCII letters only.
+    Caseless,
     /// From values of these types.
     Typed(fn(&[u32], &[Value]) -> Result<Value>),
     /// Rows of JSON.
@@ -51,7 +53,11 @@ const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
-const FUNCTIONS: [(u32, Run); 29] = [
+const FUNCTIONS: [(u32, Run); 33] = [
+    (1633, Run::Caseless),
+    (1634, Run::Caseless),
+    (1660, Run::Caseless),
+    (1661, Run::Caseless),
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Typed(|_, arguments| json_subscripts::set_element(arguments))),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
@@ -235,13 +241,15 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         return Ok(values);
     }
     let oid = original(function);
-    let newer = || {
+    let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
+    let newer = || kernel(arguments);
     let value = match replacement(oid) {
         Some(Run::Set(run)) => return Ok(run(arguments)),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
         // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
@@ -263,7 +271,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
             _ => Ok(Value::Null),
         },
         Run::Session(run) => run(arguments, around),
-        Run::Set(_) | Run::Fifteen(_) | Run::Amended(_) | Run::Typed(_) | Run::JsonRows(_) => {
+        Run::Set(_) | Run::Fifteen(_) | Run::Amended(_) | Run::Caseless | Run::Typed(_) | Run::JsonRows(_) => {
             Err(Error::internal("a function that runs elsewhere"))
         }
     }
@@ -277,6 +285,12 @@ fn in_hash_partition(types: &[u32], arguments: &[Value]) -> Result<Value> {
     };
     let key: Vec<(u32, Value)> = types.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
     Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
+}
+
+/// A text with each letter in lower case, and as many letters as before.
+fn lowered(value: &Value) -> Value {
+    let Value::Text(text) = value else { return value.clone() };
+    Value::Text(text.chars().filter_map(|letter| letter.to_lowercase().next()).collect())
 }
 
 fn is_custom(arguments: &[Value]) -> bool {

@@ -218,6 +218,12 @@ impl Statement {
         self.query.funcs.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
     }
 
+    /// It calls a built-in function that is not IMMUTABLE. PostgreSQL inlines `text || anynonarray` before it decides.
+    pub fn is_mutable(&self) -> bool {
+        let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
+        called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
+    }
+
     /// What its names mean.
     pub fn names(&self) -> &Arc<Names> {
         &self.names

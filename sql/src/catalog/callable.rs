@@ -45,6 +45,13 @@ impl Callable {
         &self.objects
     }
 
+    /// The expression may call a function that a user has written.
+    pub fn has_users(&self, text: &str) -> bool {
+        let mut written =
+            self.objects.iter().filter(|object| object.kind == ObjectKind::Function && object.extension.is_none());
+        written.any(|function| has_word(text, &function.name) || has_word(&text.to_lowercase(), &function.name))
+    }
+
     /// There are none.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()

@@ -391,11 +391,15 @@ impl CatalogSnapshot {
     pub fn has_domain(&self, oid: u32) -> bool {
         self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
     }
-    /// Only the row engine can write the table's rows: it has triggers, generated columns or columns of domains.
+    /// Only the row engine can write the table's rows: it has triggers, generated columns, domains, or defaults that call users' functions.
     pub fn computes_rows(&self, table: u32) -> bool {
-        let mut columns = self.by_id(table).into_iter().flat_map(|table| &table.columns);
-        self.has_triggers(table)
-            || columns.any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
+        let Some(table) = self.by_id(table) else { return false };
+        self.has_triggers(table.id)
+            || table.columns.iter().any(|column| {
+                column.generated.is_some()
+                    || self.has_domain(column.column_type.pg_type.oid())
+                    || column.default.as_ref().is_some_and(|default| table.family.callable.has_users(default))
+            })
     }
     /// The same for changes of its rows, with what foreign keys make of them.
     pub fn computes_changes(&self, table: u32) -> bool {

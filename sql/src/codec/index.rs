@@ -17,15 +17,10 @@
 //!
 //! The columns of a special index are the values of its expressions. Those of an inverted index are the key's number and one of its terms.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Arc, LazyLock, Weak},
-};
+use std::sync::{Arc, LazyLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::sql::sqlparser::ast::Expr;
-use lru::LruCache;
-use parking_lot::Mutex;
 use pg::probes::IndexDefinition;
 use proto::{
     KeyRange,
@@ -38,7 +33,7 @@ use super::{
 };
 use crate::{
     catalog::{
-        Table, TableDescriptor,
+        TableDescriptor,
         descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
         foreign_key::Deferral,
     },
@@ -56,8 +51,6 @@ const VERSION: u8 = 1;
 const GUARD: u8 = 3;
 /// Characters of a text that a special index keeps, unless it is unique. Its readers check the rows themselves.
 const KEPT_CHARACTERS: usize = 200;
-/// Tables whose special indexes stay compiled.
-const COMPILED_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 
 /// What the keys of an index consist of, up to where the row key may follow.
 #[derive(Clone, Debug)]
@@ -154,13 +147,6 @@ struct Computed {
 
 static SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
 
-/// The weak pointer keeps the descriptor's address from being used again.
-type Compiled = (Weak<TableDescriptor>, Vec<Arc<IndexCodec>>);
-
-/// By the addresses of the descriptors.
-static COMPILED: LazyLock<Mutex<LruCache<usize, Compiled>>> =
-    LazyLock::new(|| Mutex::new(LruCache::new(COMPILED_TABLES)));
-
 impl Computed {
     fn new(table: &TableDescriptor, index: &SpecialIndex) -> SqlResult<Self> {
         let keys =
@@ -217,23 +203,6 @@ impl IndexCodec {
     /// For an index of a table.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         IndexCodec { form: KeyForm::secondary(table, index), descriptor: index.clone(), computed: None }
-    }
-
-    /// The special indexes of a table that have entries. Each descriptor's are compiled once.
-    pub fn specials(table: &Table) -> Vec<Arc<Self>> {
-        if table.special_indexes.is_empty() {
-            return Vec::new();
-        }
-        let address = Arc::as_ptr(table).addr();
-        if let Some((_, known)) = COMPILED.lock().get(&address) {
-            return known.clone();
-        }
-        let stored = table.special_indexes.iter().filter(|index| index.entries != Entries::None);
-        let all: Vec<_> = stored.map(|index| Arc::new(Self::special(table, index))).collect();
-        if all.iter().all(|index| index.check().is_ok()) {
-            COMPILED.lock().put(address, (Arc::downgrade(table), all.clone()));
-        }
-        all
     }
 
     /// For a special index of a table.

@@ -231,11 +231,12 @@ fn check_clauses(create: &CreateTable) -> SqlResult<()> {
 
 /// Storage parameters of PostgreSQL's heap mean nothing here and are taken.
 pub fn check_option(option: &SqlOption) -> SqlResult<()> {
-    let SqlOption::KeyValue { key, .. } = option else { return Err(SqlError::unsupported("this table option")) };
+    let SqlOption::KeyValue { key, value } = option else { return Err(SqlError::unsupported("this table option")) };
     let name = folded(key);
     if matches!(name.as_str(), "fillfactor" | "parallel_workers")
         || name.starts_with("autovacuum_")
         || name.starts_with("toast")
+        || (name == "oids" && value.to_string().eq_ignore_ascii_case("false"))
     {
         return Ok(());
     }

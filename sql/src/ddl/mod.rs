@@ -28,6 +28,7 @@ pub mod default;
 pub mod definition;
 pub mod domain;
 pub mod drop_table;
+mod expressions;
 pub mod extension;
 pub mod family;
 pub mod fill;

@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{Defined, ObjectKind};
 
-use super::{Pending, authorize, constraint, extension, family, foreign_key, materialized, policy};
+use super::{Pending, authorize, constraint, expressions, extension, family, foreign_key, materialized, policy};
 use crate::{
     catalog::{
         CatalogSnapshot, Object, ObjectDescriptor, Table,
         descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
         store,
     },
-    codec::IndexCodec,
+    dml::special_indexes,
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     row_engine::names,
@@ -197,6 +197,9 @@ fn change_objects(
             pending.drop_object(old.id);
             continue;
         };
+        if old.kind == ObjectKind::Schema && old.name != now.name {
+            check_empty(&pending.catalog, &old)?;
+        }
         let is_anew = is_replacing(text);
         let statements = match old.kind {
             // Another operator may have come under its name, and each may go alone.
@@ -209,6 +212,18 @@ fn change_objects(
         let new =
             ObjectDescriptor { schema, name, others, statements, path, version: old.version + 1, ..(*old).clone() };
         pending.put_object(Arc::new(ObjectDescriptor { tables: now.tables, objects: now.objects, ..new }));
+        expressions::follow(pending, &old)?;
+    }
+    Ok(())
+}
+
+/// 0A000 for another name of a schema that holds something. Descriptors and stored statements have the old name.
+fn check_empty(catalog: &CatalogSnapshot, schema: &Object) -> SqlResult<()> {
+    let objects = catalog.objects().filter(|object| object.id != schema.id).map(|object| &object.schema);
+    let sequences = catalog.sequences().map(|sequence| &sequence.schema);
+    if catalog.tables().map(|table| &table.schema).chain(sequences).chain(objects).any(|name| *name == schema.name) {
+        return Err(SqlError::unsupported("RENAME of a schema that is not empty")
+            .with_hint("Create the new schema, and move each table with ALTER TABLE … SET SCHEMA."));
     }
     Ok(())
 }
@@ -411,6 +426,8 @@ pub fn drop_broken(pending: &mut Pending, table: u32, what: &str, cascade: bool)
 /// Fails if a table or an object cannot be made again after a statement. Later statements would all fail on it.
 pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
+    let mut dropped = before.objects().filter(|object| catalog.object(object.id).is_none());
+    dropped.try_for_each(|object| expressions::check_dropped(before, catalog, object))?;
     let mut changed: BTreeSet<u32> =
         changes.dropped_sequences.iter().copied().filter(|id| before.sequence(*id).is_some()).collect();
     let renamed = changes
@@ -429,9 +446,16 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
         |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
     for table in changes.put.iter().filter(is_other).filter_map(|table| catalog.by_id(table.id)) {
         changed.insert(table.id);
-        IndexCodec::specials(table).iter().try_for_each(|index| index.check())?;
+        special_indexes::of(table).iter().try_for_each(|index| index.check())?;
         if table.columns.iter().any(|column| column.generated.is_some()) {
             names::of_table(table, catalog)?;
+        }
+    }
+    let says_more =
+        |new: &&Table| before.by_id(new.id).is_some_and(|old| new.expressions().count() > old.expressions().count());
+    for table in changes.put.iter().filter(says_more).filter_map(|table| catalog.by_id(table.id)) {
+        if !table.family.callable.is_empty() {
+            names::around(table, catalog)?;
         }
     }
     // The second round finds the views of a function that returns a changed table's rows.

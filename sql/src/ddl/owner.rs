@@ -128,7 +128,7 @@ pub fn alter(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<Op
         return Ok(None);
     }
     catalog.check_owner(object)?;
-    if catalog.protection(object).owner == to {
+    if catalog.protection(object).owner == to && !(object.is_builtin() && object.class == Class::Table) {
         return Ok(None);
     }
     if object.class == Class::Index {

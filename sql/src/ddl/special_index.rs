@@ -84,6 +84,12 @@ fn options(create: &CreateIndex) -> String {
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
     let table = &catalog.saying(table, &create.to_string());
     let method = access_method(catalog, create)?;
+    let immutable = |text: &str, part: &str| match Expression::described(text, table, catalog)? {
+        (column_type, false) => Ok(column_type),
+        (_, true) => {
+            Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")))
+        }
+    };
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for column in &create.columns {
         let expr = match &column.column.expr {
@@ -108,15 +114,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
                 (expr.to_string(), format!("({expr})"))
             }
         };
-        // A unique one has entries, and they are made where no function of a user runs.
-        let (column_type, is_volatile) = match create.unique {
-            true => Expression::computed(&text, table).map(|computed| (computed.gives(), computed.is_volatile()))?,
-            false => Expression::described(&text, table, catalog)?,
-        };
-        if is_volatile {
-            let message = "functions in index expression must be marked IMMUTABLE";
-            return Err(SqlError::new(SqlState("42P17"), message));
-        }
+        let column_type = immutable(&text, "expression")?;
         let descending = if column.column.options.sort == Some(OrderBySort::Desc) { " DESC" } else { "" };
         let class =
             column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class, &method));
@@ -124,12 +122,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         keys.push(SpecialKey { expr: text, column_type });
     }
     let predicate = create.predicate.as_ref().map(ToString::to_string);
-    if let Some(text) = &predicate {
-        match create.unique {
-            true => Expression::check(text, table).map(|_| ())?,
-            false => Expression::described(text, table, catalog).map(|_| ())?,
-        }
-    }
+    predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {
         Some(name) => RelationName::new(name)?.name,
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),

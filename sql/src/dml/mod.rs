@@ -11,6 +11,7 @@ pub mod identity;
 pub mod locking;
 pub mod returning;
 pub mod select_for;
+pub mod special_indexes;
 pub mod streamed;
 pub mod target;
 pub mod unique;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv::{RowLockMode, Txn};
 
-use super::Certainty;
+use super::{Certainty, special_indexes};
 use crate::{
     catalog::{
         Table, TableDescriptor,
@@ -53,7 +53,7 @@ pub struct Change {
 impl Target {
     /// For a table.
     pub fn new(table: Table) -> Self {
-        let special = IndexCodec::specials(&table).into_iter().map(Arc::unwrap_or_clone);
+        let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
         let checks = table.checks.iter().map(|check| Check::new(&table, check)).collect();
         let partition = table.family.partition.as_ref().map(|partition| {

@@ -93,7 +93,7 @@ impl Expression {
         Ok(Expression { statement, reads, gives: ColumnType { pg_type, type_mod: gives.1 } })
     }
 
-    /// The type of an expression over a table's rows that may call functions of users, and whether it gives another value each time.
+    /// The type of an expression over a table's rows that may call functions of users, and whether a function in it is not IMMUTABLE.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
         let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
         let parsed = pg::parse(&sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
@@ -106,7 +106,7 @@ impl Expression {
         )?;
         let gives = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
         let pg_type = PgType::from_oid(gives.0).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
-        Ok((ColumnType { pg_type, type_mod: gives.1 }, statement.is_volatile()))
+        Ok((ColumnType { pg_type, type_mod: gives.1 }, statement.is_mutable()))
     }
 
     /// The type of its values.

@@ -386,10 +386,11 @@ impl Making<'_> {
                 self.object(object)?;
             }
         }
-        // What its expressions call.
+        // What its expressions call, and cast to.
         let texts: Vec<&str> = table.expressions().collect();
         let called = self.wanted.objects.values().filter(|object| {
-            matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+            let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
+            (is_type || matches!(object.kind, ObjectKind::Function | ObjectKind::Operator))
                 && texts.iter().any(|text| text.contains(&object.name))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;

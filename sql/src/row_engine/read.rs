@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{
     catalog::{CatalogSnapshot, Table},
-    codec::{IndexCodec, TableCodec},
+    codec::TableCodec,
+    dml::special_indexes,
     error::{SqlError, SqlResult, SqlState},
     keyplan::{KeyPlan, compile, run as keyrun},
     name::quoted,
@@ -247,7 +248,7 @@ pub(super) fn probed(plan: &RowPlan, part: &Part, run: &pg::Run) -> Vec<(Scan, P
     let mut scans = part.scans.clone();
     part.statement.compute_sources(run, &mut scans);
     let with_probes = |scan: Scan| {
-        let indexes = plan.table(scan.table).map(IndexCodec::specials).unwrap_or_default();
+        let indexes = plan.table(scan.table).map(special_indexes::of).unwrap_or_default();
         let probes = indexes
             .iter()
             .filter_map(|index| Some((index.descriptor.id, part.statement.probe(run, &scan, index.definition()?)?)))
@@ -259,7 +260,7 @@ pub(super) fn probed(plan: &RowPlan, part: &Part, run: &pg::Run) -> Vec<(Scan, P
 
 /// The lookup of rows in `member`. The probes are of the table that the statement names, and a partition has indexes like that table's.
 fn lookup((named, member): (&Table, &Table), probes: &Probes, conditions: &[Condition]) -> Option<Lookup> {
-    let codecs = IndexCodec::specials(member);
+    let codecs = special_indexes::of(member);
     let by_probe = |(id, probe): &(u32, Probe)| {
         let probed = named.special_indexes.iter().find(|index| index.id == *id)?;
         let own = member.special_indexes.iter().find(|own| own.public && own.is_like(probed))?;

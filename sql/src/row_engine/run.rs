@@ -352,7 +352,7 @@ impl<'s> Run<'s> {
 
     /// Has the session run a statement of its own within this one.
     pub async fn statement(&self, statement: foreign::Statement) -> SqlResult<()> {
-        let foreign::Statement { text, parameters } = statement;
+        let foreign::Statement { text, parameters, owner } = statement;
         let names = names::of(&text, &self.plan.catalog)?;
         let types: Vec<u32> = parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()).collect();
         let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("an empty statement"))?;
@@ -361,11 +361,17 @@ impl<'s> Run<'s> {
         let statement = Box::new(pg::Statement::new(&parsed, names, &types, false, &facts)?);
         let parameters = parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<_>>()?;
-        let (reply, done) = oneshot::channel();
         let within = self.within.clone();
-        self.asks.lock().await.1.answer(Ask::Execute { statement, parameters, within, reply }).await;
-        done.await.map_err(|_| SqlError::internal("a statement without an answer"))?.0?;
-        Ok(())
+        self.ask(|reply| Ask::EnterFunction { settings: Vec::new(), user: Some(owner), reply }).await?;
+        let done = self.ask(|reply| Ask::Execute { statement, parameters, within, reply }).await;
+        self.ask(Ask::LeaveFunction).await?;
+        done.map(drop)
+    }
+
+    async fn ask<T>(&self, ask: impl FnOnce(super::host::Reply<T>) -> Ask) -> SqlResult<T> {
+        let (reply, answer) = oneshot::channel();
+        self.asks.lock().await.1.answer(ask(reply)).await;
+        Ok(answer.await.map_err(|_| SqlError::internal("a request without an answer"))?.0?)
     }
 
     /// Computes on a thread that may be busy for long, and runs what functions ask for meanwhile.

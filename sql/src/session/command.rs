@@ -431,7 +431,9 @@ impl Session {
             mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
         }
         let created = self.schema_change(SchemaStatement::Sql(statement), single).await;
-        created.map_err(|error| mistake().filter(|found| found.message == error.message).unwrap_or(error))
+        created.map_err(|error| {
+            mistake().filter(|found| found.position.is_some() && found.message == error.message).unwrap_or(error)
+        })
     }
 
     /// CREATE, DROP, TRUNCATE, ALTER. One on its own is committed here, and run again after a conflict.
@@ -527,8 +529,13 @@ impl Session {
         Arc::make_mut(&mut pending.catalog).search(searched);
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
-        let tag = self.apply(&mut pending, statement, &alone).boxed().await?;
-        object::check_changed(&before, &pending)?;
+        let applied = self.apply(&mut pending, statement, &alone).boxed().await;
+        // A statement that fails may have changed a type already.
+        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
+            if !pending.changes.put_objects.is_empty() {
+                crate::catalog::learned::learn(before.searched().database, before.objects());
+            }
+        })?;
         owner::settle(&before, &mut pending)?;
         authorize::defaults(&before, &pending)?;
         self.schema_changes += 1;

@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// 42501 for a setting that only superusers may change.
-    fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
+    pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
         match name.eq_ignore_ascii_case(REPLICATION_ROLE) && !self.snapshot().roles().is_superuser(user) {
             true => Err(denied(format!("permission denied to set parameter \"{REPLICATION_ROLE}\""))),
             false => Ok(()),

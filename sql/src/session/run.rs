@@ -41,6 +41,8 @@ use crate::{
 pub(super) const MAX_RETRIES: u32 = 100;
 /// First pause before a retry; it doubles up to [`MAX_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
+/// Repetitions of a single schema change of several steps after a conflict.
+const STEP_RETRIES: u32 = 3;
 /// Longest pause before a retry.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
@@ -116,8 +118,18 @@ impl Session {
             return self.rows(portal, last).await;
         }
         let single = last && matches!(self.transaction.state, State::Idle);
-        let started = self.start_command(portal, single).await;
-        started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single))
+        let has_steps = match &portal.plan.kind {
+            PlanKind::Own(statement) => statement.has_steps(),
+            kind => matches!(kind, PlanKind::CreateAs(_) | PlanKind::CreateLike(_)),
+        };
+        let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
+        loop {
+            let started = self.start_command(portal, single).await;
+            match started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single)) {
+                Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
+                started => return started,
+            }
+        }
     }
 
     /// Runs a statement that neither reads nor writes rows by itself.

@@ -367,11 +367,13 @@ impl Session {
     }
 
     async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<u64>> {
-        self.transaction.fence.begin_commit()?;
+        // A transaction that fails before its commit still has its row locks.
+        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
             let changes = pending.changes.stored(self.backend.database.id);
-            version = Some(store::write(txn, self.gateway.id(), pending.base_version, &changes).await?);
+            let written = store::write(txn, self.gateway.id(), pending.base_version, &changes).await;
+            version = Some(written.inspect_err(|_| txn.rollback())?);
         }
         let floor = if explicit { Floor::Pd } else { Floor::StartTs };
         let max_commit_ts =

@@ -14,6 +14,7 @@ use sql::{
     SqlState,
     catalog::store,
     codec::{IndexCodec, TableCodec},
+    dml::special_indexes,
 };
 
 /// Runs of random statements.
@@ -23,8 +24,12 @@ const TABLE: &str = "CREATE TABLE r (k int PRIMARY KEY, a int UNIQUE, b int, c t
 /// Where rows may share values until a statement or a transaction ends.
 const LATE: &str = "CREATE TABLE s (k int PRIMARY KEY DEFERRABLE, a int UNIQUE DEFERRABLE INITIALLY DEFERRED, b int,
     UNIQUE NULLS NOT DISTINCT (b, a) DEFERRABLE)";
-const INDEXES: [&str; 4] =
-    ["CREATE INDEX r_b ON r (b DESC, c)", "CREATE UNIQUE INDEX r_c ON r (c, a) NULLS NOT DISTINCT", "CREATE INDEX r_terms ON r USING gin ((ARRAY[a, b]))", "CREATE INDEX r_some ON r (length(c)) WHERE b > 2"];
+const INDEXES: [&str; 4] = [
+    "CREATE INDEX r_b ON r (b DESC, c)",
+    "CREATE UNIQUE INDEX r_c ON r (c, a) NULLS NOT DISTINCT",
+    "CREATE INDEX r_terms ON r USING gin ((ARRAY[a, b]))",
+    "CREATE INDEX r_some ON r (length(c)) WHERE b > 2",
+];
 
 async fn pairs(txn: &kv::Txn, range: proto::KeyRange) -> BTreeMap<Bytes, Bytes> {
     let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
@@ -42,12 +47,14 @@ async fn disagreement(local: &kv::local::Local) -> Option<String> {
     for table in catalog.tables() {
         let codec = TableCodec::new(table);
         let rows = pairs(&txn, table.rows()).await;
-        let special = IndexCodec::specials(table).into_iter().map(|index| (*index).clone());
-    for index in table.indexes.iter().map(|index| IndexCodec::new(table, index)).chain(special) {
-        let of_row = |(key, value): (&Bytes, &Bytes)| index.entries(&codec.decode(key, value).expect("a row"), key).expect("entries");
-        let all: Vec<_> = rows.iter().flat_map(of_row).map(|entry| (entry.key, entry.value)).collect();
-        let expected: BTreeMap<Bytes, Bytes> = all.iter().cloned().collect();
-let found = pairs(&txn, index.form().range()).await;
+        let special = special_indexes::of(table).into_iter().map(|index| (*index).clone());
+        for index in table.indexes.iter().map(|index| IndexCodec::new(table, index)).chain(special) {
+            let of_row = |(key, value): (&Bytes, &Bytes)| {
+                index.entries(&codec.decode(key, value).expect("a row"), key).expect("entries")
+            };
+            let all: Vec<_> = rows.iter().flat_map(of_row).map(|entry| (entry.key, entry.value)).collect();
+            let expected: BTreeMap<Bytes, Bytes> = all.iter().cloned().collect();
+            let found = pairs(&txn, index.form().range()).await;
             if expected.len() != all.len() {
                 return Some(format!("two rows share an entry of {}", index.descriptor.name));
             }
@@ -137,7 +144,9 @@ fn statement() -> impl Strategy<Value = Said> {
         "DROP INDEX IF EXISTS r_b",
         INDEXES[0],
         "CREATE INDEX CONCURRENTLY r_b ON r (b DESC, c)",
-        "DROP INDEX IF EXISTS r_terms", "CREATE INDEX CONCURRENTLY r_terms ON r USING gin ((ARRAY[a, b]))", "TRUNCATE r",
+        "DROP INDEX IF EXISTS r_terms",
+        "CREATE INDEX CONCURRENTLY r_terms ON r USING gin ((ARRAY[a, b]))",
+        "TRUNCATE r",
     ]);
     let any = prop_oneof![6 => text, 2 => other.prop_map(str::to_owned)];
     (0..SESSIONS, any)
@@ -201,7 +210,9 @@ async fn an_index_is_built_under_writers() {
     };
     let make = async {
         run(&mut maker, "CREATE INDEX w_n ON w (n)").await.expect("an index");
-        run(&mut maker, "CREATE UNIQUE INDEX w_v ON w (v)").await.expect("a unique index"); run(&mut maker, "CREATE UNIQUE INDEX CONCURRENTLY ON w (v) WHERE n >= 0").await.expect("a partial index"); done.set(true);
+        run(&mut maker, "CREATE UNIQUE INDEX w_v ON w (v)").await.expect("a unique index");
+        run(&mut maker, "CREATE UNIQUE INDEX CONCURRENTLY ON w (v) WHERE n >= 0").await.expect("a partial index");
+        done.set(true);
     };
     let ((), one, two) = futures::join!(make, write(1), write(2));
     assert!(one + two > 0);

@@ -8,6 +8,7 @@ use pg::WriteKind;
 
 use super::{Gone, Integrity, Pair, Statement, at, converted, name_of, types_of};
 use crate::{
+    access::Securable,
     catalog::{ForeignKeyDescriptor, Table, foreign_key::Action},
     dml::{Certainty, Target, target::Change},
     error::{SqlError, SqlResult},
@@ -95,6 +96,7 @@ impl Integrity<'_> {
         };
         let all = |value: &str| names.iter().map(|name| format!("{name} = {value}")).collect::<Vec<_>>().join(", ");
         let (table, children) = (format!("ONLY {}.{}", quoted(&child.schema), quoted(&child.name)), equal(1, " AND "));
+        let owner = self.links.catalog.protection(&Securable::table(child)).owner;
         let statement = |gone: &Gone| {
             let text = match (action, &gone.new) {
                 (Action::Cascade, None) => format!("DELETE FROM {table} WHERE {children}"),
@@ -106,7 +108,7 @@ impl Integrity<'_> {
             };
             let new = gone.new.iter().filter(|_| action == Action::Cascade).flatten();
             let values = gone.old.iter().chain(new).cloned();
-            Statement { text, parameters: values.zip(types.iter().copied().cycle()).collect() }
+            Statement { text, owner, parameters: values.zip(types.iter().copied().cycle()).collect() }
         };
         Ok(gone.iter().map(statement).collect())
     }

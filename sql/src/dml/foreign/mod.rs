@@ -134,6 +134,8 @@ pub struct Statement {
     pub text: String,
     /// Its parameters.
     pub parameters: Vec<(Datum, ColumnType)>,
+    /// The oid of the child table's owner. Triggers run as that role.
+    pub owner: u32,
 }
 
 /// A key that rows may have referenced, and what it has become.

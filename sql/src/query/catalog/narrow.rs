@@ -154,8 +154,18 @@ mod tests {
         };
         let (first, second) = (wanted(1, &relations), wanted(2, &schemas));
         let scans = [
-            Scan { table: 1, only: false, conditions: Vec::new(), equal: vec![(2, Source::Column { scan: 1, column: 0 })] },
-            Scan { table: 2, only: false, conditions: Vec::new(), equal: vec![(1, Source::Values(19, vec![Value::Text("b".to_owned())]))] },
+            Scan {
+                table: 1,
+                only: false,
+                conditions: Vec::new(),
+                equal: vec![(2, Source::Column { scan: 1, column: 0 })],
+            },
+            Scan {
+                table: 2,
+                only: false,
+                conditions: Vec::new(),
+                equal: vec![(1, Source::Values(19, vec![Value::Text("b".to_owned())]))],
+            },
         ];
         let tables = [(&first, Arc::new(relations)), (&second, Arc::new(schemas))];
         let read = rows(&[&scans], &tables, &[]);

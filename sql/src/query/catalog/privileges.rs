@@ -74,7 +74,13 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             _ if oid < oids::of(0) && !snapshot.protections().contains_key(&(scope, oid)) => None,
             _ => snapshot.securable(oid),
         };
-        let Some(object) = object else { continue };
+        let Some(object) = object else {
+            // The row type of a hidden view has that view in the place of an owner.
+            if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
+                row[owner] = Value::Oid(pg::oids::OWNER);
+            }
+            continue;
+        };
         let protection = snapshot.protection(&object);
         row[owner] = Value::Oid(protection.owner);
         // An index, a row type and an array type have their object's owner and nothing else.

@@ -19,6 +19,9 @@ use crate::{
 };
 
 impl OwnStatement for MaterializedStatement {
+    fn has_steps(&self) -> bool {
+        true
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             session.open(false)?;

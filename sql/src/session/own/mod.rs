@@ -27,6 +27,10 @@ use crate::{
 pub trait OwnStatement: fmt::Debug + Send + Sync {
     /// Runs it. `single`: outside of a transaction and alone in its message.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>>;
+    /// The statement has several steps in one transaction. A single one is repeated as a whole after a conflict.
+    fn has_steps(&self) -> bool {
+        false
+    }
 }
 
 /// A statement's text, understood.
@@ -95,6 +99,7 @@ impl OwnStatement for pg::RoleStatement {
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
                 && name != ROLE
             {
+                session.check_setting(name, session.snapshot().user())?;
                 session.settings.clone().set(name, value)?;
             }
             session.schema_change(SchemaStatement::Role(self), single).await
@@ -103,6 +108,9 @@ impl OwnStatement for pg::RoleStatement {
 }
 
 impl OwnStatement for pg::AlterTable {
+    fn has_steps(&self) -> bool {
+        true
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             for step in &self.steps {

@@ -43,6 +43,8 @@ const PURE: &[&str] = &[
     "node/src/eventual/queue.rs",
     "node/src/recovery/plan.rs",
     "sql/src/types/",
+    "sql/src/access/",
+    "sql/src/catalog/acl.rs",
     "sql/src/catalog/sequence.rs",
     "sql/src/codec",
     "sql/src/statement/",

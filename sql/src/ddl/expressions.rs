@@ -1,0 +1,70 @@
+//! Tables keep their defaults, checks and index keys as text. This module keeps those texts valid when a type or a function changes.
+
+use std::sync::Arc;
+
+use pg::ObjectKind;
+
+use super::{Pending, foreign_key, object::described};
+use crate::{
+    catalog::{CatalogSnapshot, Object, Table},
+    error::{SqlError, SqlResult, SqlState},
+    row_engine::Expression,
+};
+
+/// The expressions of a table that may name a type or a function.
+fn naming<'a>(table: &'a Table, object: &Object) -> Vec<&'a str> {
+    if !matches!(object.kind, ObjectKind::Type | ObjectKind::Function) {
+        return Vec::new();
+    }
+    let name = (object.name.as_str(), "?");
+    let is_named = |text: &&str| pg::definitions::with_new_name(text, object.kind, name).is_ok_and(|new| new != *text);
+    let partition = table.family.partition.iter().map(|partition| partition.constraint.as_str());
+    table.expressions().chain(partition).filter(is_named).collect()
+}
+
+fn compile(table: &Table, object: &Object) -> SqlResult<()> {
+    naming(table, object).into_iter().try_for_each(|text| Expression::computed(text, table).map(drop))
+}
+
+/// Writes the new name of an object into the expressions that have lost it. 0A000 where that is not enough.
+pub fn follow(pending: &mut Pending, old: &Object) -> SqlResult<()> {
+    let now = pending.catalog.object(old.id).filter(|now| (&now.schema, &now.name) != (&old.schema, &old.name));
+    let Some(now) = now.cloned() else { return Ok(()) };
+    let broken: Vec<Table> = pending.catalog.tables().filter(|table| compile(table, old).is_err()).cloned().collect();
+    for table in broken {
+        let mut new = foreign_key::next(&table);
+        let columns = new.columns.iter_mut().flat_map(|column| column.default.iter_mut().chain(&mut column.generated));
+        let checks = new.checks.iter_mut().map(|check| &mut check.expr);
+        let indexes = new.special_indexes.iter_mut().flat_map(|index| {
+            index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate).chain([&mut index.definition])
+        });
+        let partition = new.family.partition.iter_mut().map(|partition| &mut partition.constraint);
+        // An expression that still compiles means another object of that name.
+        for text in columns.chain(checks).chain(indexes).chain(partition) {
+            if Expression::computed(text, &table).is_err() {
+                *text = pg::definitions::with_new_name(text, old.kind, (&old.name, &now.name))?;
+            }
+        }
+        pending.put(Arc::new(new));
+        pending.catalog.by_id(table.id).into_iter().try_for_each(|table| compile(table, &now)).map_err(|error| {
+            SqlError::unsupported(format!("such a change of what table {} names", table.name))
+                .with_detail(error.message.clone())
+        })?;
+    }
+    Ok(())
+}
+
+/// 2BP01 when an expression of a table needs an object that has been dropped.
+pub fn check_dropped(before: &CatalogSnapshot, now: &CatalogSnapshot, object: &Object) -> SqlResult<()> {
+    for table in now.tables() {
+        let holds = |text, catalog| Expression::described(text, table, catalog).is_ok();
+        if let Some(text) = naming(table, object).into_iter().find(|text| !holds(*text, now) && holds(*text, before)) {
+            let name = described(object, before)?;
+            let message = format!("cannot drop {name} because other objects depend on it");
+            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_detail(format!("expression {text} of table {} depends on {name}", table.name))
+                .with_hint("Drop the default, the constraint or the index first."));
+        }
+    }
+    Ok(())
+}
