@@ -131,6 +131,14 @@ create domain level as int;
 create index on task ((n::level));
 drop domain level;
 create index on task (n) where now() > '2000-01-01';
+create index on task ((row(n, n)));
+
+-- The partitions of a detached table lose its bound.
+create table sale (year int, shop int) partition by list (year);
+create table old_sale partition of sale for values in (1999) partition by list (shop);
+create table old_shop partition of old_sale for values in (1);
+alter table sale detach partition old_sale;
+insert into old_sale values (1998, 1);
 
 -- A default may read tables, and needs the privilege EXECUTE.
 create function tasks() returns bigint security definer language sql as 'select count(*) from altered.task';
@@ -145,6 +153,12 @@ reset role;
 select 'Ärger' ilike 'äR%', 'Ärger' not ilike '_RGER', 'ΣΑΣ'::char(3) ilike 'σ%';
 
 set client_min_messages = warning;
+-- Extensions go with their schema.
+create extension citext;
+create extension pg_trgm;
+create table last (mail citext, name text);
+create index on last using gin (name gin_trgm_ops);
 drop schema altered cascade;
+select count(*) from pg_extension where extname in ('citext', 'pg_trgm');
 drop owned by installer;
 drop role installer;

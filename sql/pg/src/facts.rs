@@ -47,7 +47,7 @@ pub struct Facts {
     pub pid: i32,
     /// `check_function_bodies`: what a new function says must stand.
     pub check_bodies: bool,
-    /// Settings of extensions that were set, by their names.
+    /// Settings with a point in their names that were set: those of extensions, and the client's own.
     pub extensions: Arc<BTreeMap<String, String>>,
 }
 

@@ -54,9 +54,15 @@ pub fn follow(pending: &mut Pending, old: &Object) -> SqlResult<()> {
     Ok(())
 }
 
-/// 2BP01 when an expression of a table needs an object that has been dropped.
+/// 2BP01 when an expression of a table needs an object that has been dropped. 0A000 for a column of a dropped type.
 pub fn check_dropped(before: &CatalogSnapshot, now: &CatalogSnapshot, object: &Object) -> SqlResult<()> {
     for table in now.tables() {
+        let mut columns = table.visible().map(|(_, column)| column);
+        if let Some(column) =
+            columns.find(|column| pg::oids::object_of(column.column_type.pg_type.oid()) == Some(object.id))
+        {
+            return Err(SqlError::unsupported(format!("CASCADE to column {} of table {}", column.name, table.name)));
+        }
         let holds = |text, catalog| Expression::described(text, table, catalog).is_ok();
         if let Some(text) = naming(table, object).into_iter().find(|text| !holds(*text, now) && holds(*text, before)) {
             let name = described(object, before)?;

@@ -452,6 +452,11 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
             family.partition = None;
         });
     }
+    // The partitions of a detached table lose its bound.
+    if from.is_some() && family.partitioned_by.is_some() {
+        let names = names::tree(&pending.catalog, table, None)?;
+        constrain(pending, &names)?;
+    }
     // The default partition may have more rows now.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
         && pending.catalog.by_id(*parent).is_some()

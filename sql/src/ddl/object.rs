@@ -62,12 +62,14 @@ pub async fn define(
     let said = defined.notices.iter().cloned().map(notice).map(reworded);
     let mut notices: Vec<SqlError> = said.map(|notice| without_queries(notice, &pending.catalog)).collect();
     let (made, text) = (defined.made.clone(), parsed.text().to_owned());
+    let schemas = dropped_schemas(&pending.catalog, &defined);
+    drop_extensions(pending, &schemas);
     check_members(&pending.catalog, &defined.dropped)?;
     shed_parts(pending, &defined, &names)?;
     let touched = defined.dropped.iter().chain(&defined.changed).filter_map(|id| pending.catalog.object(*id));
     let operators: Vec<Object> = touched.filter(|object| object.kind == ObjectKind::Operator).cloned().collect();
     drop_tables(pending, &defined)?;
-    drop_sequences(pending, &defined);
+    drop_sequences(pending, &schemas);
     defined.dropped.iter().for_each(|id| pending.drop_object(*id));
     change_objects(pending, &defined, &names, (&text, facts))?;
     check_apart(&pending.catalog, &defined.changed)?;
@@ -346,14 +348,22 @@ fn drop_tables(pending: &mut Pending, defined: &Defined) -> SqlResult<()> {
     Ok(())
 }
 
-/// Sequences that go with a schema.
-fn drop_sequences(pending: &mut Pending, defined: &Defined) {
-    let dropped = defined.dropped.iter().filter_map(|id| pending.catalog.object(*id));
-    let schemas: Vec<String> =
-        dropped.filter(|object| object.kind == ObjectKind::Schema).map(|schema| schema.name.clone()).collect();
-    let public = defined.dropped_public.then(|| PUBLIC_SCHEMA.to_owned());
-    let gone = |schema: &String| schemas.contains(schema) || public.as_ref() == Some(schema);
-    let sequences: Vec<_> = pending.catalog.sequences().filter(|sequence| gone(&sequence.schema)).cloned().collect();
+fn dropped_schemas(catalog: &CatalogSnapshot, defined: &Defined) -> Vec<String> {
+    let dropped = defined.dropped.iter().filter_map(|id| catalog.object(*id));
+    let schemas = dropped.filter(|object| object.kind == ObjectKind::Schema).map(|schema| schema.name.clone());
+    schemas.chain(defined.dropped_public.then(|| PUBLIC_SCHEMA.to_owned())).collect()
+}
+
+/// Extensions that go with their schemas. The crate `pg` has dropped their members.
+fn drop_extensions(pending: &mut Pending, schemas: &[String]) {
+    let gone = extension::installed(&pending.catalog).filter(|known| schemas.contains(&known.schema));
+    Vec::from_iter(gone.map(|known| known.id)).into_iter().for_each(|id| pending.drop_object(id));
+}
+
+/// Sequences that go with their schemas.
+fn drop_sequences(pending: &mut Pending, schemas: &[String]) {
+    let sequences: Vec<_> =
+        pending.catalog.sequences().filter(|sequence| schemas.contains(&sequence.schema)).cloned().collect();
     sequences.iter().for_each(|sequence| pending.drop_sequence(sequence));
 }
 

@@ -115,6 +115,10 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             }
         };
         let column_type = immutable(&text, "expression")?;
+        if column_type.pg_type.oid() == pg::oid::RECORD {
+            let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
+            return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
         let descending = if column.column.options.sort == Some(OrderBySort::Desc) { " DESC" } else { "" };
         let class =
             column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class, &method));
@@ -128,6 +132,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
     let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
+    // Later schema changes read the definition again.
+    pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
     let nulls_distinct = create.nulls_distinct.unwrap_or(true);
     let (unique, entries) = (create.unique, if create.unique { Entries::Values } else { entries(&method, &keys) });
     Ok(SpecialIndex {
