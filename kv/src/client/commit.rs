@@ -1,6 +1,10 @@
 //! Does what the committer decides: sends, waits, sleeps.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{
@@ -11,7 +15,8 @@ use futures::{
 use proto::{
     KeyRange, Timestamp,
     wire::{
-        CommitRequest, HeartbeatTxnRequest, Mutation, PrewriteRequest, RollbackRequest, kv_request::Body, kv_response,
+        CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, PrewriteRequest, RollbackRequest, kv_request::Body,
+        kv_response,
     },
 };
 
@@ -70,6 +75,11 @@ pub(crate) struct Reads {
     pub(crate) newest: Timestamp,
 }
 
+/// How long a commit that holds locks waits for one lock of a younger transaction.
+///
+/// Prewrites go to all regions at once, so commits can wait for each other in a circle. In each circle one waits for a younger transaction.
+const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
+
 type Doing = BoxFuture<'static, Option<Event>>;
 
 /// Commits, or says why not.
@@ -88,6 +98,12 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut waiting: VecDeque<Effect> = committer.step(Event::Start).into();
     let mut doing: FuturesUnordered<Doing> = FuturesUnordered::new();
     let mut heartbeat_armed = false;
+    let mut met = BTreeMap::new();
+    let mut gives_way = |lock: &LockRecord| {
+        let now = client.inner.clock.now();
+        lock.start_ts > job.job.start_ts.0
+            && now > *met.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
+    };
     loop {
         while (doing.len() < MAX_PARALLEL || !committer.is_prewriting())
             && let Some(effect) = waiting.pop_front()
@@ -106,6 +122,9 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                         (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
                     );
                     doing.push(job.clone().perform(effect, deadline).map(Some).boxed());
+                }
+                Effect::ClearLock { id, lock } if committer.holds_locks() && gives_way(&lock) => {
+                    step(&mut committer, &mut waiting, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
                 _ if client.is_late(deadline) => {
                     let why = format!("the commit of transaction {} ran out of time", job.job.start_ts);

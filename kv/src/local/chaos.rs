@@ -153,6 +153,53 @@ async fn a_bad_wire_loses_no_money() {
     }
 }
 
+/// Holds the prewrite of one key back until four other prewrites are done.
+struct LateKey {
+    service: Service,
+    key: &'static str,
+    done: tokio::sync::watch::Sender<u32>,
+}
+
+#[async_trait]
+impl Rpc for LateKey {
+    async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
+        let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body else {
+            return Ok(self.service.call(request).await);
+        };
+        if prewrite.mutations[0].key == self.key {
+            self.done.subscribe().wait_for(|done| *done >= 4).await.unwrap();
+        }
+        let reply = self.service.call(request).await;
+        self.done.send_modify(|done| *done += 1);
+        Ok(reply)
+    }
+
+    fn local_store(&self) -> Option<StoreId> {
+        None
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
+    let local = Local::start(&[Bytes::from("d"), Bytes::from("m")], None);
+    let (done, mut both) = (tokio::sync::watch::Sender::new(0), Vec::new());
+    for (primary, key) in [("a", "h"), ("b", "t")] {
+        let wire = Arc::new(LateKey { service: local.service.clone(), key, done: done.clone() });
+        let client = Client::with_config(
+            wire,
+            local.pd.clone(),
+            local.clock.clone(),
+            local.spawn.clone(),
+            ClientConfig::default(),
+        );
+        let txn = client.begin().await.unwrap();
+        [primary, "h", "t"].into_iter().for_each(|key| txn.put(Bytes::from(key), "written").unwrap());
+        both.push(txn);
+    }
+    let outcomes = futures::future::join_all(both.iter().map(|txn| txn.commit(CommitOptions::default()))).await;
+    assert!(matches!(outcomes[..], [Err(Error::Conflict { .. }), Ok(_)]), "{outcomes:?}");
+}
+
 #[cfg(feature = "planted-bugs")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planted_bugs_of_the_client_are_found() {
