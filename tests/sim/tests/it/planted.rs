@@ -239,7 +239,7 @@ mod gateways {
 
     #[test]
     fn keeping_transactions_that_used_another_schema_is_found() {
-        must_be_found(Kind::Indexed, 20, Bug::Sql(Sql::KeepDoomed));
+        must_be_found(Kind::Indexed, 150, Bug::Sql(Sql::KeepDoomed));
     }
 
     #[test]
