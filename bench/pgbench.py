@@ -60,6 +60,13 @@ def execute(system, *statements):
         subprocess.run([*psql, statement], check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
+def connect(system):
+    """A session in autocommit."""
+    import psycopg
+
+    return psycopg.connect(host="127.0.0.1", port=system.sql_port(), user="postgres", autocommit=True, prepare_threshold=None)
+
+
 def latency_ms(system, *statements, **numbers):
     """Median milliseconds of a transaction of one connection, from pgbench's own log of each. `numbers` are its variables: drawn
     from these ranges."""

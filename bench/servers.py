@@ -73,6 +73,10 @@ class FlareDB:
         """Where the founders find each other."""
         return list(self.grpc)
 
+    def security(self):
+        """Flags about TLS and logins."""
+        return ["--insecure"]
+
     def advertised(self, n):
         """Flags that say where others find a node, if that is not where it listens."""
         return []
@@ -124,7 +128,7 @@ class FlareDB:
         join = ",".join(f"127.0.0.1:{p}" for p in self.founders)
         command = [self.binary, "start", "--data-dir", str(self.folder / f"node{n + 1}"), "--join", join]
         command += ["--listen", f"127.0.0.1:{self.grpc[n]}", "--sql-listen", f"127.0.0.1:{self.sql[n]}"]
-        command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn", *self.advertised(n), *self.flags]
+        command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn", *self.security(), *self.advertised(n), *self.flags]
         with open(self.folder / f"node{n + 1}.log", "a") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, **self.environment(n)})
 
@@ -152,10 +156,13 @@ class FlareDB:
             reasons.append(reason)
         raise SystemExit(f"FlareDB: ctl {' '.join(map(str, verb))}: {'; '.join(reasons)}")
 
+    def command(self, n, program, *arguments):
+        """The command line of `flaredb ctl`, `backup` or `restore` through one node."""
+        return [self.binary, program, "--endpoint", f"127.0.0.1:{self.grpc[n]}", "--output", "json", *map(str, arguments)]
+
     def ask(self, n, *verb):
         """What `ctl` says through one node, and else the reason."""
-        command = [self.binary, "ctl", "--endpoint", f"127.0.0.1:{self.grpc[n]}", "--output", "json", *map(str, verb)]
-        done = subprocess.run(command, capture_output=True, text=True)
+        done = subprocess.run(self.command(n, "ctl", *verb), capture_output=True, text=True)
         return (json.loads(done.stdout), "") if done.returncode == 0 else (None, done.stderr.strip())
 
     def sql_port(self):
@@ -163,6 +170,26 @@ class FlareDB:
 
     def cpu_seconds(self):
         return cpu_seconds({p.pid for p in self.processes})
+
+
+class SecuredFlareDB(FlareDB):
+    """With TLS on all ports. Clients need the variables of `login`."""
+
+    def __enter__(self):
+        self.certs = self.folder.with_name(f"{self.folder.name}-certs")
+        for verb in (["create-ca"], ["create-node", "127.0.0.1", "localhost"]):
+            subprocess.run([self.binary, "cert", *self.security(), *verb], check=True, capture_output=True)
+        super().__enter__()
+        password, root = os.urandom(12).hex(), str(self.certs / "ca.crt")
+        subprocess.run(self.command(0, "ctl", "login", "set-password", "postgres"), input=password.encode(), check=True, capture_output=True)
+        self.login = {"PGPASSWORD": password, "PGSSLMODE": "verify-full", "PGSSLROOTCERT": root, "NODE_EXTRA_CA_CERTS": root}
+        return self
+
+    def security(self):
+        return ["--certs-dir", str(self.certs)]
+
+    def command(self, n, program, *arguments):
+        return super().command(n, program, *self.security(), *arguments)
 
 
 class Postgres:

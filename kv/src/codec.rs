@@ -31,6 +31,11 @@ pub fn versioned_into(out: &mut Vec<u8>, key: &[u8], ts: Timestamp) {
     out.extend_from_slice(&(!ts.0).to_be_bytes());
 }
 
+/// The first engine key behind all versions of `key`.
+pub fn behind_versions(key: &[u8]) -> Vec<u8> {
+    [key, &[0xff; TS_LEN], &[0]].concat()
+}
+
 /// Takes a versioned key apart; `None` when it is too short.
 pub fn split_versioned(key: &[u8]) -> Option<(&[u8], Timestamp)> {
     let (user, ts) = key.split_last_chunk::<TS_LEN>()?;

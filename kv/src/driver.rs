@@ -1,6 +1,6 @@
 //! The doors through which `kv` reaches the world. Each has a real and a simulated implementation.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -118,6 +118,14 @@ pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 pub trait StoreScan: Send + Sync + 'static {
     /// Starts a page. `spec` is `ScanRequest.pushdown`; a bad one is refused with the reason.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
+    /// `None` when a chunk for the spec `held` has all that `wanted` asks for. Otherwise the spec of a chunk that should replace it.
+    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
+    /// The part of a chunk for `held` that `wanted` asks for.
+    fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
+    /// Copies rows of `chunks`, which have one spec, into a new chunk. A slice names a chunk by its position, and rows of that chunk.
+    fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
+    /// Memory of a chunk, in bytes.
+    fn bytes(&self, chunk: &ScanChunk) -> usize;
     /// For the wire.
     fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String>;
     /// From the wire.

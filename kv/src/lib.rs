@@ -47,11 +47,12 @@
 //! - **A lost answer** is asked for again: every request recognises its own traces. If the outcome of a commit can't be
 //!   learnt before the deadline it is reported as unknown, never as a failure ([`client::committer`]).
 //!
-//! Pure, in the sense of the design (no clock, no lock, no `async`): [`codec`], [`mvcc`], [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`],
+//! Pure, in the sense of the design (no clock, no lock, no `async`): [`blocks`], [`codec`], [`mvcc`], [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`],
 //! [`client::region_map`], [`client::committer`], `client::reads`. Around them [`Service`] and [`Client`] do the waiting and sending.
 //!
 //! What it does not do: it knows no rows and no tables; it never dials a socket.
 
+pub mod blocks;
 pub mod client;
 pub mod codec;
 mod concurrency;
@@ -67,20 +68,23 @@ pub mod mvcc;
 mod newest;
 pub mod planted;
 pub mod row_locks;
+mod run;
 pub mod service;
 pub mod space;
 pub mod store;
 pub mod txn;
 
+pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockedRow,
-    OnLocked, Page, RegionRoute, RowLock, Rows, Savepoint, Scan, ScanOptions, Twin, Txn,
+    OnLocked, Page, RegionRoute, RowLock, Savepoint, Scan, ScanOptions, Twin, Txn,
 };
 pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
 pub use proto::wire::RowLockMode;
 /// Of a monotonic clock; `sql` measures its leases and time-outs with it.
 pub use raftstore::{Instant, MonotonicClock};
+pub use run::{Rows, Run};
 pub use service::{PastReads, Service};
 pub use space::{SpaceError, Spaces};
 pub use store::RegionStore;

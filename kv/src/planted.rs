@@ -55,6 +55,8 @@ pub enum Planted {
     PassWritesInFlight,
     /// Store: commit timestamps are chosen without regard to reads of newest versions.
     ForgetNewestReads,
+    /// Store: newer versions are not laid over a column block.
+    StaleBlock,
 }
 
 /// The bug of a client or of a service, if it has one.

@@ -4,8 +4,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use proto::{Batch, Epoch, Region, RegionId, Timestamp, wire::RegionError};
-use raftstore::{ProposeError, RegionSnapshot, ReplicaStatus, StoreHandle, Target, engine::Snapshot};
+use raftstore::{
+    ProposeError, RegionSnapshot, ReplicaStatus, StoreHandle, Target,
+    engine::{EngineError, Snapshot, SortedRecords},
+};
 
 /// A store that holds replicas of regions.
 #[async_trait]
@@ -32,6 +36,8 @@ pub trait RegionStore: Send + Sync + 'static {
     /// leadership of the term: [`ProposeError::Unknown`] only once the store does not lead in that term any more.
     /// Latches and in-memory locks are held until then, so an implementation must not give up earlier.
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
+    /// Builds a file for [`Batch::ingest`].
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
     /// All replicas as they are at some time after the call, and a view of the store taken later, which proves nothing by itself.
     /// Neither wakes a region.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>);
@@ -39,6 +45,9 @@ pub trait RegionStore: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionStore for StoreHandle {
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
+        StoreHandle::sorted_file(self, records)
+    }
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
         StoreHandle::try_snapshot(self, target)
     }

@@ -240,7 +240,7 @@ impl Membership {
                     Ok(answer) => {
                         tracing::warn!(founder = at, refusal = answer.refusal, "a founder refused the record")
                     }
-                    Err(reason) => tracing::warn!(founder = at, reason, "a founder did not take the record yet"),
+                    Err(reason) => tracing::info!(founder = at, reason, "a founder did not take the record yet"),
                 }
             }
         };

@@ -81,6 +81,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// The client's behaviour.
     pub client: kv::ClientConfig,
+    /// Bounds of the column blocks.
+    pub blocks: kv::BlockLimits,
     /// While this node is PD: how often the replicas of one region are compared. Zero: never.
     pub verify_every: Duration,
     /// What PD strives for, when this node is PD; the same on every node.
@@ -242,7 +244,7 @@ impl Node {
                 }
                 Err(kv::PdError::Refused(reason)) => return Err(StartError::Refused(reason)),
                 Err(kv::PdError::Unavailable(reason)) => {
-                    tracing::warn!(address = self.config.address, reason, "a new store waits for PD to register it");
+                    tracing::info!(address = self.config.address, reason, "a new store waits for PD to register it");
                     self.drivers.clock.sleep(REGISTER_RETRY).await;
                 }
             }
@@ -285,6 +287,7 @@ impl Node {
         pd.set_local((sender.store, sender.boot_id), role.clone());
         let regions = Arc::new(store.clone());
         let service = kv::Service::new(regions, Arc::new(pd.clone()), clock.clone(), spawn.clone(), scan.clone())
+            .with_blocks(self.config.blocks)
             .plant(self.config.client.plant);
         let load = Arc::new(LoadMeter::default());
         let verifier = Arc::new(Verifier {
@@ -492,6 +495,10 @@ impl Node {
     /// What became of reads of the past that this node's store was asked for, once this node runs.
     pub fn past_reads(&self) -> Option<&kv::PastReads> {
         self.running.get().map(|r| r.door.service.past_reads())
+    }
+    /// The store's kv service, once this node runs.
+    pub fn kv_service(&self) -> Option<&kv::Service> {
+        self.running.get().map(|r| &r.door.service)
     }
     /// What PD has done, when this node is PD.
     pub fn pd_counts(&self) -> Option<::pd::Counts> {

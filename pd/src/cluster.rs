@@ -94,8 +94,6 @@ pub struct Cluster {
     /// A store that is silent for longer is down.
     down_after_ms: u64,
     stores: BTreeMap<StoreId, StoreView>,
-    /// The founders of the cluster, all of which must report before it is ready.
-    founders: Vec<StoreId>,
     regions: BTreeMap<RegionId, RegionView>,
     /// When a region's borders were last seen to change, if this PD saw it.
     reshaped_ms: BTreeMap<RegionId, u64>,
@@ -113,7 +111,7 @@ impl Default for Cluster {
             since_ms: 0,
             down_after_ms: DOWN_AFTER_MS,
             stores: BTreeMap::new(),
-            founders: Vec::new(),
+
             regions: BTreeMap::new(),
             reshaped_ms: BTreeMap::new(),
             by_start: BTreeMap::new(),
@@ -124,9 +122,9 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// The picture of a new PD: durable stores, the founders, and the regions as they were founded.
-    pub fn new(now: Now, stores: Vec<wire::Store>, founders: Vec<StoreId>, founded: Vec<Region>) -> Self {
-        let mut cluster = Cluster { since_ms: now.monotonic_ms, founders, ..Cluster::default() };
+    /// The picture of a new PD: durable stores, and the regions as they were founded.
+    pub fn new(now: Now, stores: Vec<wire::Store>, founded: Vec<Region>) -> Self {
+        let mut cluster = Cluster { since_ms: now.monotonic_ms, ..Cluster::default() };
         for record in stores {
             cluster.put_store(record);
         }
@@ -432,17 +430,9 @@ impl Cluster {
         self.regions.values().filter(|v| !led(v)).count()
     }
 
-    /// Every founder has reported to this PD and is connected (or given up), the known regions cover all keys, and each has
-    /// a connected leader.
+    /// PD has heard enough of the stores, the known regions cover all keys, and each region has a connected leader.
     pub fn is_ready(&self, now: Now) -> bool {
-        let here = |id: &StoreId| {
-            let view = self.stores.get(id);
-            view.is_some_and(|s| {
-                matches!(self.state(now, s), StoreState::Removed | StoreState::Down)
-                    || (s.report.is_some() && self.silent_ms(now, s) <= DISCONNECTED_AFTER_MS)
-            })
-        };
-        self.founders.iter().all(here) && self.covers_all_keys() && self.without_leader(now) == 0
+        self.has_settled(now) && self.covers_all_keys() && self.without_leader(now) == 0
     }
 
     fn covers_all_keys(&self) -> bool {

@@ -142,10 +142,9 @@ impl Service {
         let safe_point = Timestamp(number(&durable, keys::safe_point())?.unwrap_or(0));
         let stores = stores::load_or_found(&*meta, &durable, &settings.founders).await?;
         let ids = NextIds::restore(callers, cluster_ids, largest_founded_id(&settings));
-        let founders = settings.founders.iter().map(|s| StoreId(s.id)).collect();
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
-        let cluster = Cluster::new(now, stores, founders, settings.founded.clone());
+        let cluster = Cluster::new(now, stores, settings.founded.clone());
         let state = State {
             cluster: cluster.with_patience(rules.down_after_ms),
             tso: Tso::restore(bound),
@@ -284,7 +283,7 @@ impl Service {
     async fn write(&self, writes: Vec<MetaWrite>) -> Result<(), MetaError> {
         let result = self.meta.write(writes).await;
         if let Err(MetaError::Unknown(reason)) = &result {
-            tracing::warn!(term = self.settings.term.0, reason, "PD lost the outcome of a write and starts anew");
+            tracing::info!(term = self.settings.term.0, reason, "PD lost the outcome of a write and starts anew");
             self.failed.store(true, Ordering::Release);
             self.changed();
         }
@@ -324,7 +323,7 @@ impl Service {
         match error {
             MetaError::NotLeading(e) => *e,
             other => {
-                tracing::warn!(term = self.settings.term.0, %other, "PD could not answer");
+                tracing::debug!(term = self.settings.term.0, %other, "PD could not answer");
                 RegionError {
                     message: format!("PD could not answer: {other}"),
                     ..RegionError::not_leader(PD_REGION, None, self.settings.term)

@@ -44,6 +44,10 @@ impl Batch {
             prefix,
         }));
     }
+    /// Has every replica ingest a sorted file, whose user keys go from `first_key` to `last_key`.
+    pub fn ingest(&mut self, cf: Cf, first_key: Bytes, last_key: Bytes, file: Bytes) {
+        self.push(Kind::Ingest(wire::Ingest { cf: cf as i32, first_key, last_key, file }));
+    }
     /// Has every replica hash the region as it is at this entry; `id` names the mark.
     pub fn mark(&mut self, id: u64) {
         self.push(Kind::Mark(wire::Mark { id }));

@@ -4,7 +4,7 @@ use std::fmt::{self, Write};
 
 use proto::{Peer, RegionId};
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record, o};
-use tracing::{error, warn};
+use tracing::{error, info};
 
 /// Collects a record's values into one line.
 #[derive(Default)]
@@ -32,7 +32,8 @@ impl Drain for Bridge {
         let (region, peer) = (self.region.0, self.peer.id.0);
         match record.level() {
             Level::Critical | Level::Error => error!(region, peer, "raft: {}", line.0),
-            Level::Warning => warn!(region, peer, "raft: {}", line.0),
+            // Such as a leader that steps down: nothing that an operator has to look at.
+            Level::Warning => info!(region, peer, "raft: {}", line.0),
             _ => {}
         }
         Ok(())

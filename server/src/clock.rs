@@ -74,6 +74,17 @@ impl kv::Spawn for Tasks {
     }
 }
 
+/// Runs work that computes or blocks on a thread of its own, so that sessions do not wait behind it.
+pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    #[allow(clippy::disallowed_methods, reason = "the simulator runs nothing of this crate")]
+    match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is ending, and drops the caller next.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
 /// What a panic said, as far as it was text.
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     match (panic.downcast_ref::<String>(), panic.downcast_ref::<&str>()) {

@@ -12,7 +12,10 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use serde::Deserialize;
 
-use crate::pgwire::tls::TlsSettings;
+use crate::{memory::Budget, tls::TlsFiles};
+
+/// Of `--listen`, and of `--endpoint` in the commands that call a node.
+pub const DEFAULT_LISTEN: &str = "127.0.0.1:26257";
 
 /// Sessions a node accepts. A session is a task and some buffers, so the bound is about the memory of their
 /// queries; PostgreSQL's default is 100 because it forks.
@@ -40,7 +43,7 @@ pub struct StartOptions {
     /// PostgreSQL clients [default: 127.0.0.1:5433]
     #[arg(long, value_name = "HOST:PORT")]
     pub sql_listen: Option<String>,
-    /// /healthz, /metrics and a status page [default: 127.0.0.1:8080]
+    /// /healthz, /readyz, /metrics and a status page [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
     /// The founders' addresses, the same list on every founder; a node that is not in it joins their cluster.
@@ -49,12 +52,15 @@ pub struct StartOptions {
     /// The address other nodes reach this one at, when it is not --listen.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Allow listening beyond loopback: whoever reaches the ports can do anything.
+    /// Listens anywhere without TLS, and asks for no password until a role has one. Any client that reaches the ports can do anything.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub insecure: Option<bool>,
-    /// Certificates of the node (comes with the security issue).
+    /// TLS on all ports: the directory with ca.crt, node.crt and node.key. The files are read again when they change.
     #[arg(long, value_name = "DIR")]
     pub certs_dir: Option<PathBuf>,
+    /// The memory limit of the process, such as 4GiB [default: a quarter of the machine's]
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<Budget>,
     /// Sessions at most; more are refused with 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
@@ -96,13 +102,13 @@ pub struct PlacementOptions {
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SqlTlsOptions {
-    /// PostgreSQL clients: the certificate and its chain, PEM; read again when it changes.
+    /// PostgreSQL clients: a certificate and its chain in place of node.crt, PEM; read again when it changes.
     #[arg(long, value_name = "FILE")]
     pub sql_tls_cert: Option<PathBuf>,
     /// PostgreSQL clients: the certificate's private key, PEM; read again when it changes.
     #[arg(long, value_name = "FILE")]
     pub sql_tls_key: Option<PathBuf>,
-    /// PostgreSQL clients: refuse those without TLS.
+    /// PostgreSQL clients: refuse those without TLS [default: true with --certs-dir]
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub sql_tls_required: Option<bool>,
 }
@@ -126,15 +132,39 @@ impl SqlTlsOptions {
             sql_tls_required: self.sql_tls_required.or(base.sql_tls_required),
         }
     }
-    fn settle(self) -> anyhow::Result<Option<TlsSettings>> {
-        let required = self.sql_tls_required.unwrap_or(false);
-        match (self.sql_tls_cert, self.sql_tls_key) {
-            (Some(certificate), Some(key)) => Ok(Some(TlsSettings { certificate, key, required })),
-            (None, None) if !required => Ok(None),
-            (None, None) => bail!("--sql-tls-required needs --sql-tls-cert and --sql-tls-key"),
+}
+
+/// How a node's ports are protected.
+#[derive(Clone, Debug)]
+pub struct Security {
+    /// For the gRPC and HTTP ports, and for calls to other nodes.
+    pub node_tls: Option<TlsFiles>,
+    /// For the SQL port.
+    pub sql_tls: Option<TlsFiles>,
+    /// SQL sessions without TLS are refused.
+    pub sql_tls_required: bool,
+    /// `--insecure`.
+    pub insecure: bool,
+}
+
+impl Security {
+    fn settle(insecure: bool, certs_dir: Option<PathBuf>, sql: SqlTlsOptions) -> anyhow::Result<Security> {
+        ensure!(!insecure || certs_dir.is_none(), "--insecure and --certs-dir exclude each other");
+        let node_tls = certs_dir.map(|dir| TlsFiles::in_dir(&dir, "node"));
+        let sql_tls = match (sql.sql_tls_cert, sql.sql_tls_key) {
+            (Some(certificate), Some(key)) => {
+                Some(TlsFiles { certificate, key, ca: node_tls.clone().and_then(|node| node.ca) })
+            }
+            (None, None) => node_tls.clone(),
             (Some(_), None) => bail!("--sql-tls-cert needs --sql-tls-key, the certificate's private key"),
             (None, Some(_)) => bail!("--sql-tls-key needs --sql-tls-cert, the key's certificate"),
-        }
+        };
+        let sql_tls_required = sql.sql_tls_required.unwrap_or(node_tls.is_some());
+        ensure!(
+            !sql_tls_required || sql_tls.is_some(),
+            "--sql-tls-required needs --certs-dir, or --sql-tls-cert and --sql-tls-key"
+        );
+        Ok(Security { node_tls, sql_tls, sql_tls_required, insecure })
     }
 }
 
@@ -159,8 +189,10 @@ pub struct NodeSettings {
     pub user_regions: u32,
     /// Where replicas go.
     pub placement: Placement,
-    /// TLS for PostgreSQL clients.
-    pub sql_tls: Option<TlsSettings>,
+    /// TLS and logins.
+    pub security: Security,
+    /// Of the process.
+    pub memory: Budget,
     /// Between two regions whose replicas are compared; zero: never.
     pub verify_every: Duration,
 }
@@ -225,6 +257,7 @@ impl StartOptions {
             advertise: self.advertise.or(base.advertise),
             insecure: self.insecure.or(base.insecure),
             certs_dir: self.certs_dir.or(base.certs_dir),
+            memory: self.memory.or(base.memory),
             max_connections: self.max_connections.or(base.max_connections),
             user_regions: self.user_regions.or(base.user_regions),
             verify_every: self.verify_every.or(base.verify_every),
@@ -235,23 +268,21 @@ impl StartOptions {
 
     /// Fills in defaults and checks that what is asked for is possible.
     pub fn settle(self) -> anyhow::Result<NodeSettings> {
-        ensure!(
-            self.certs_dir.is_none(),
-            "--certs-dir: TLS between nodes is not there yet; without it a node listens on loopback, or anywhere with --insecure"
-        );
+        let security = Security::settle(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?;
         let data_dir = self.data_dir.context("--data-dir is missing: where should the data be kept?")?;
-        let listen_text = self.listen.unwrap_or_else(|| "127.0.0.1:26257".into());
+        let listen_text = self.listen.unwrap_or_else(|| DEFAULT_LISTEN.into());
         let listen = resolve("--listen", &listen_text)?;
         let sql_listen = resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or("127.0.0.1:5433"))?;
         let http_listen = resolve("--http-listen", self.http_listen.as_deref().unwrap_or("127.0.0.1:8080"))?;
-        if !self.insecure.unwrap_or(false) {
-            for (flag, address) in [("--listen", listen), ("--sql-listen", sql_listen), ("--http-listen", http_listen)]
-            {
-                ensure!(
-                    address.ip().is_loopback(),
-                    "{flag} {address} is reachable from other machines and whoever reaches it can do anything: say --insecure if that is fine"
-                );
-            }
+        for (flag, address, has_tls) in [
+            ("--listen", listen, security.node_tls.is_some()),
+            ("--sql-listen", sql_listen, security.sql_tls_required),
+            ("--http-listen", http_listen, security.node_tls.is_some()),
+        ] {
+            ensure!(
+                has_tls || security.insecure || address.ip().is_loopback(),
+                "{flag} {address} is reachable from other machines without TLS: name certificates with --certs-dir (see flaredb cert), or say --insecure"
+            );
         }
         let advertise = match self.advertise {
             Some(address) => address,
@@ -277,7 +308,8 @@ impl StartOptions {
             max_connections,
             user_regions,
             placement: Placement::settle(self.placement)?,
-            sql_tls: self.sql_tls.settle()?,
+            security,
+            memory: self.memory.unwrap_or_default(),
             verify_every: Duration::from_secs(self.verify_every.unwrap_or(VERIFY_EVERY_S)),
         })
     }
@@ -330,7 +362,9 @@ mod tests {
             ("listen = '0.0.0.0:1'\ninsecure = true", "--advertise"),
             ("sql-listen = 'nowhere'", "--sql-listen"),
             ("advertise = ':1'", "--advertise"),
-            ("certs-dir = 'c'", "TLS"),
+            ("certs-dir = 'c'\ninsecure = true", "exclude"),
+            ("certs-dir = 'c'\nsql-tls-required = false\nsql-listen = '0.0.0.0:1'", "without TLS"),
+            ("memory = '5'", "unit"),
             ("max-connections = 0", "--max-connections"),
             ("user-regions = 0", "--user-regions"),
             ("labels = ['zone']", "KEY=VALUE"),

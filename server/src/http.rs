@@ -1,32 +1,99 @@
-//! The HTTP port: is the node well (`/healthz`), numbers for Prometheus (`/metrics`), a page for people (`/`).
+//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), a page for people (`/`).
+//!
+//! The probes answer every client. With `--certs-dir` the other paths need HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use axum::{
-    Router,
-    extract::State,
+    Extension, Router,
+    extract::{Request, State},
     http::{StatusCode, header},
-    response::{Html, IntoResponse},
+    middleware::{self, Next},
+    response::{Html, IntoResponse, Response},
     routing::get,
 };
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
 use proto::wire::{ClusterStatusResponse, RegionStatus, StoreStatus};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
 
-use crate::{metrics, process::Server};
+use crate::{
+    lobby::{self, Guest, Lobby},
+    metrics,
+    process::Server,
+    rpc::channels::Socket,
+    tls::{
+        self,
+        certificate::{CertificateRole, Subject},
+    },
+};
 
-/// The routes.
-pub fn router(server: Arc<Server>) -> Router {
-    Router::new()
-        .route("/healthz", get(health))
+/// Connections of browsers, probes and scrapers. They never leave the lobby.
+const CONNECTIONS: usize = 256;
+/// Bytes of a request's head at most.
+const HEAD_BYTES: usize = 32 << 10;
+
+/// Serves as long as the process lives, so that the probes answer while the node drains.
+pub async fn serve(server: Arc<Server>, listener: TcpListener) {
+    let router = Router::new()
         .route("/metrics", get(numbers))
         .route("/", get(page))
-        .with_state(server)
+        .route_layer(middleware::from_fn_with_state(server.clone(), authorize))
+        .route("/healthz", get(async || "ok\n"))
+        .route("/readyz", get(ready))
+        .with_state(server.clone());
+    let mut lobby = Lobby::new(listener, CONNECTIONS);
+    loop {
+        let ((stream, guest), tls, router) = (lobby.accept().await, server.tls.clone(), router.clone());
+        server.tasks.run("HTTP connection", async move {
+            if let Err(error) = guest.unless_evicted(talk(stream, &guest, tls, router)).await {
+                tracing::debug!(%error, "an HTTP connection ended");
+            }
+        });
+    }
 }
 
-async fn health(State(server): State<Arc<Server>>) -> impl IntoResponse {
-    match server.serves_sql() {
-        true => (StatusCode::OK, "ok\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "starting: this node has not found its cluster yet\n"),
+async fn talk(stream: TcpStream, guest: &Guest, tls: Option<Arc<tls::Tls>>, router: Router) -> io::Result<()> {
+    let first = timeout(lobby::DEADLINE, guest.first_byte(&stream)).await??;
+    let (socket, subject): (Box<dyn Socket>, _) = match tls.filter(|_| first == tls::HANDSHAKE) {
+        Some(tls) => {
+            let accepted = timeout(lobby::DEADLINE, tls.accept(stream, b"http/1.1")).await??;
+            (Box::new(accepted.stream), accepted.subject)
+        }
+        None => (Box::new(stream), None),
+    };
+    let service = TowerToHyperService::new(router.layer(Extension(subject)));
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .max_buf_size(HEAD_BYTES)
+        .serve_connection(TokioIo::new(socket), service)
+        .await
+        .map_err(io::Error::other)
+}
+
+async fn authorize(
+    State(server): State<Arc<Server>>,
+    Extension(subject): Extension<Option<Subject>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let may_monitor = |name: &str| server.door.gateway.get().is_some_and(|gateway| gateway.may_monitor(name));
+    if server.tls.is_none()
+        || subject.is_some_and(|subject| subject.role >= CertificateRole::Admin || may_monitor(&subject.name))
+    {
+        return next.run(request).await;
     }
+    let refusal = "permission denied (42501): use HTTPS with an admin certificate, or with the certificate of a role that has pg_monitor\n";
+    (StatusCode::FORBIDDEN, refusal).into_response()
+}
+
+async fn ready(State(server): State<Arc<Server>>) -> impl IntoResponse {
+    server.readiness().map(|()| "ok\n").map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
 }
 
 async fn numbers(State(server): State<Arc<Server>>) -> impl IntoResponse {

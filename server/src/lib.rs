@@ -21,17 +21,21 @@
 //! below run unchanged in the simulator, over simulated doors.
 //!
 //! Not done here: decisions. What a statement means is `sql`'s, where a key lives is `kv`'s, who leads is
-//! `raftstore`'s, what should move is `pd`'s. Nor users' passwords and TLS between nodes yet: without them a
-//! node listens on loopback only, unless `--insecure` is said.
+//! `raftstore`'s, what should move is `pd`'s.
+//!
+//! Every connection waits in its port's [`lobby`] until [`tls`] or a login has shown who the client is.
 
-pub mod bounded;
+pub mod backup;
 pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod data_dir;
 pub mod http;
+pub mod lobby;
 pub mod logging;
+pub mod memory;
 pub mod metrics;
 pub mod pgwire;
 pub mod process;
 pub mod rpc;
+pub mod tls;

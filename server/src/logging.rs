@@ -29,6 +29,9 @@ pub enum LogFormat {
 /// Starts logging; once a process.
 pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&options.log).with_context(|| format!("--log {:?}", options.log))?;
+    // raft-engine warns of the ordinary end of each log file. Its failures come back to the store as errors.
+    let filter =
+        if options.log.contains("raft_engine") { filter } else { filter.add_directive("raft_engine=error".parse()?) };
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     let started = match options.log_format {
         LogFormat::Text => tracing_subscriber::registry().with(filter).with(lines).try_init(),

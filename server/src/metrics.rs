@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
 
-use crate::process::Server;
+use crate::{memory, process::Server};
 
 /// All numbers of a node.
 pub fn exposition(server: &Server) -> String {
@@ -39,7 +39,21 @@ pub fn exposition(server: &Server) -> String {
 fn process(look: &Look, server: &Server) {
     let counters = server.door.counters();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    look.gauge("up", "1 when the node serves SQL.", server.serves_sql().into());
+    look.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
+    look.gauge("memory_limit_bytes", "The value of --memory.", server.settings.memory.bytes() as u64);
+    look.gauge(
+        "memory_resident_bytes",
+        "Resident memory of the process, without files.",
+        memory::resident_bytes() as u64,
+    );
+    look.gauge(
+        "column_block_bytes",
+        "Memory of the column blocks.",
+        server.node.kv_service().map_or(0, kv::Service::block_bytes) as u64,
+    );
+    if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
+        look.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
+    }
     look.gauge("sql_sessions", "Open sessions.", server.door.open_sessions() as u64);
     look.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
     look.counter("sql_statements_total", "Query and Execute messages.", load(&counters.statements));

@@ -10,18 +10,14 @@
 //! The ports are open from the beginning: a founder has to be asked before it is in a cluster, and a SQL client is
 //! told that the node is starting.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{io::Write, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use kv::Clock;
 use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads};
 use parking_lot::Mutex;
 use proto::{StoreId, wire::ClusterStatusResponse};
-use raftstore::{
-    StoreConfig,
-    engine::rocks::{RocksEngine, RocksOptions},
-    log::files::FileLog,
-};
+use raftstore::{StoreConfig, engine::rocks::RocksEngine, log::files::FileLog};
 use sql::{
     Gateway, GatewayConfig,
     query::{
@@ -33,17 +29,17 @@ use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
 use crate::{
-    bounded::BoundedListener,
     clock::{SystemClock, Tasks},
     config::NodeSettings,
     data_dir::DataDir,
-    http,
-    pgwire::{DoorConfig, SqlDoor, tls::Tls},
+    http, lobby,
+    pgwire::{DoorConfig, Phase, SqlDoor},
     rpc::{channels::Channels, client::GrpcRpc, server, services::Services, streams::RaftStreams},
+    tls::Tls,
 };
 
-/// A client that has not said who it is by then is sent away.
-const STARTUP_DEADLINE: Duration = Duration::from_secs(15);
+/// The node is not ready when PD has not renewed its catalog lease for so long. An election of PD's leader fits in.
+const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
 /// Sessions in a transaction get this long to end by themselves when the node drains.
 const SESSION_GRACE: Duration = Duration::from_secs(5);
@@ -69,38 +65,50 @@ pub struct Server {
     pub tasks: Tasks,
     threads: Arc<StoreThreads>,
     stopping: watch::Sender<bool>,
-    settings: NodeSettings,
+    /// The node's certificate.
+    pub tls: Option<Arc<Tls>>,
+    /// What the node runs with.
+    pub settings: NodeSettings,
     _data_dir: DataDir,
 }
 
-/// Connections of other nodes and tools: a node needs one to each.
-const GRPC_CONNECTIONS: usize = 4096;
-
-/// Connections of browsers and scrapers.
-const HTTP_CONNECTIONS: usize = 256;
-
 struct Ports {
-    grpc: BoundedListener,
+    grpc: TcpListener,
     sql: TcpListener,
-    http: BoundedListener,
+    http: TcpListener,
 }
 
 impl Server {
     /// Opens data and ports and serves; the node is in no cluster yet. Must be called on a tokio runtime.
     pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
-        let tls = settings.sql_tls.clone().map(Tls::open).transpose();
-        let tls = tls.context("TLS for --sql-listen")?.map(Arc::new);
+        let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
+        if let Some(tls) = &tls {
+            let address = &settings.advertise;
+            tls.check_node(address)
+                .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
+        }
+        let door = SqlDoor::new(DoorConfig {
+            max_connections: settings.max_connections,
+            startup_deadline: lobby::DEADLINE,
+            tls: settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?,
+            tls_required: settings.security.sql_tls_required,
+            message_bytes: settings.memory.messages(),
+        });
         let data_dir = DataDir::open(&settings.data_dir)?;
         // Of several nodes in one process the first one's.
-        engine::limit(Limits { folder: Some(data_dir.spill()?), ..Limits::default() });
+        engine::limit(Limits {
+            folder: Some(data_dir.spill()?),
+            memory_bytes: settings.memory.queries(),
+            ..Limits::default()
+        });
         let ports = Ports {
-            grpc: BoundedListener::new(bind("--listen", settings.listen).await?, GRPC_CONNECTIONS),
+            grpc: bind("--listen", settings.listen).await?,
             sql: bind("--sql-listen", settings.sql_listen).await?,
-            http: BoundedListener::new(bind("--http-listen", settings.http_listen).await?, HTTP_CONNECTIONS),
+            http: bind("--http-listen", settings.http_listen).await?,
         };
-        let (tasks, channels) = (Tasks::default(), Arc::new(Channels::default()));
+        let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
-        let engine = Arc::new(RocksEngine::open(&data_dir.state(), RocksOptions::default())?);
+        let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
         let log = Arc::new(FileLog::open(&data_dir.log())?);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
@@ -119,11 +127,11 @@ impl Server {
             disk,
         };
         let node = Node::open(node_config(&settings), drivers)?;
-        let door_config =
-            DoorConfig { max_connections: settings.max_connections, startup_deadline: STARTUP_DEADLINE, tls };
+        settings.memory.enforce(&node);
         let server = Arc::new(Server {
             node,
-            door: SqlDoor::new(door_config),
+            door,
+            tls,
             streams,
             tasks,
             threads,
@@ -138,20 +146,15 @@ impl Server {
     fn serve(self: Arc<Self>, ports: Ports) {
         let Ports { grpc, sql, http } = ports;
         let (services, stopping) =
-            (Services { node: self.node.clone(), gateway: self.door.gateway.clone() }, self.stopping.subscribe());
+            (Services { node: self.node.clone(), door: self.door.clone() }, self.stopping.subscribe());
+        let tls = self.tls.clone();
         self.tasks.run("gRPC port", async move {
-            if let Err(error) = server::serve(services, grpc, stopping).await {
+            if let Err(error) = server::serve(services, grpc, tls, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
         self.tasks.run("SQL port", self.door.clone().serve(sql));
-        let (router, mut stopping) = (http::router(self.clone()), self.stopping.subscribe());
-        self.tasks.run("HTTP port", async move {
-            let until = async move { drop(stopping.wait_for(|stop| *stop).await) };
-            if let Err(error) = axum::serve(http, router).with_graceful_shutdown(until).await {
-                tracing::error!(%error, "the HTTP port is closed");
-            }
-        });
+        self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
     /// Finds or founds the cluster, loads the catalog, serves SQL. Returns when that is done.
@@ -164,8 +167,13 @@ impl Server {
             spawn: Arc::new(self.tasks.clone()),
         });
         while let Err(error) = gateway.start().await {
-            tracing::warn!(%error, "the catalog cannot be loaded yet");
+            tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
+        }
+        if self.settings.security.insecure {
+            gateway.trust_until_password();
+        } else if gateway.awaits_first_password() {
+            self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
         // Started once: nobody else sets it.
@@ -174,9 +182,31 @@ impl Server {
         Ok(())
     }
 
-    /// Whether SQL clients are served.
-    pub fn serves_sql(&self) -> bool {
-        self.door.gateway.get().is_some() && !*self.stopping.borrow()
+    /// On standard output, so that no log filter hides it.
+    fn explain_first_password(&self) {
+        let dir = self.settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());
+        let certs = dir.map(|dir| format!(" --certs-dir {}", dir.display())).unwrap_or_default();
+        let command = format!("flaredb ctl --endpoint {}{certs} login set-password postgres", self.settings.advertise);
+        // The node also runs with a closed standard output.
+        let _ = writeln!(
+            std::io::stdout(),
+            "No SQL client can log in yet. Set the first password with:\n\n    {command}\n"
+        );
+    }
+
+    /// Whether the node serves SQL clients, or why not.
+    pub fn readiness(&self) -> Result<(), &'static str> {
+        let gateway = self.door.gateway.get().ok_or("starting: this node has not found its cluster yet")?;
+        if self.door.phase() != Phase::Serving {
+            return Err("draining: this node is about to stop");
+        }
+        if gateway.lease_age().is_none_or(|age| age > LEASE_AGE_MAX) {
+            return Err("cut off: PD has not renewed this node's catalog lease");
+        }
+        match self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
+            true => Err("no quorum: too few replicas answer for a region that this node has led"),
+            false => Ok(()),
+        }
     }
 
     /// What PD knows of the cluster.
@@ -189,12 +219,13 @@ impl Server {
 
     /// Ends in good order: sessions, leaderships, calls, threads.
     pub async fn drain(&self) {
-        tracing::info!("draining: sessions end, leaderships move");
+        let address = &self.settings.advertise;
+        tracing::info!(address, "draining: sessions end, leaderships move");
         self.door.drain(SESSION_GRACE).await;
         self.node.drain(LEADER_GRACE).await;
         self.stopping.send_replace(true);
         self.threads.stop();
-        tracing::info!("stopped");
+        tracing::info!(address, "the node has stopped");
     }
 }
 
@@ -216,6 +247,7 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
         fresh_cluster_id: Uuid::new_v4().as_u64_pair().0,
         store: StoreConfig::new(StoreId(0), seed),
         client: kv::ClientConfig { seed, ..Default::default() },
+        blocks: settings.memory.blocks(),
         verify_every: settings.verify_every,
         rules: settings.placement.rules(),
     }

@@ -18,6 +18,7 @@ use std::{
 use futures::FutureExt;
 
 use crate::{
+    backup::hold,
     catalog::{
         garbage::{self, Garbage},
         store,
@@ -33,6 +34,14 @@ const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Between two looks for garbage of others.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
+
+/// Waits until garbage is old enough, and no backup may need it.
+async fn ripen(client: &kv::Client, clock: &dyn kv::Clock) {
+    clock.sleep(AGE).await;
+    while !matches!(hold::any(client).await, Ok(false)) {
+        clock.sleep(RETRY_PAUSE).await;
+    }
+}
 
 impl Gateway {
     /// Takes back, in the background, the notes that published storage ids, and indexes of storage ids, might be garbage.
@@ -69,7 +78,7 @@ impl Gateway {
         }
         let GatewayConfig { client, clock, .. } = self.config().clone();
         let collect = async move {
-            clock.sleep(AGE).await;
+            ripen(&client, &*clock).await;
             for garbage in all {
                 while let Err(error) = garbage::delete(&client, garbage).await {
                     tracing::warn!(?garbage, %error, "garbage was not deleted yet");
@@ -96,7 +105,7 @@ impl Gateway {
         }
         // What one of them has changed last it may not have published.
         self.publish(store::version(&client.begin().await?).await?).await?;
-        clock.sleep(AGE).await;
+        ripen(client, &**clock).await;
         garbage::take_over(client, &gone).await
     }
 }

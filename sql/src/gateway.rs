@@ -1,7 +1,10 @@
 //! The SQL side of a node: what its sessions share.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -16,10 +19,14 @@ use proto::{
 use crate::{
     access::{Securable, denied},
     advisory::Advisory,
-    catalog::{Database, LeasedCatalog, acl, store},
+    catalog::{
+        Database, LeasedCatalog, acl,
+        role::{MONITOR, POSTGRES},
+        store,
+    },
     error::{SqlError, SqlResult, SqlState},
     garbage,
-    login::{self, Proof},
+    login::{self, Applicant, Proof},
     notify::Channels,
     planted::Plant,
     sequence::Pools,
@@ -61,6 +68,7 @@ pub struct Gateway {
     channels: Arc<Channels>,
     id: OnceLock<u64>,
     started_us: u64,
+    trusting: AtomicBool,
     plant: Plant,
 }
 
@@ -87,6 +95,7 @@ impl Gateway {
             channels,
             id: OnceLock::new(),
             started_us,
+            trusting: AtomicBool::new(false),
             plant,
         })
     }
@@ -119,21 +128,70 @@ impl Gateway {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// What a client that says to be `user` has to show. 57P03 when this node does not know the roles as they are now.
-    pub async fn proof(&self, user: &str) -> SqlResult<Proof> {
+    /// From now on the default login rule of this node is `trust`, until a role has a password.
+    pub fn trust_until_password(&self) {
+        self.trusting.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_trusting(&self) -> bool {
+        self.trusting.load(Ordering::Relaxed)
+    }
+
+    /// No role has a password, and the login rules are the default ones.
+    pub fn awaits_first_password(&self) -> bool {
+        let current = self.catalog.get().map(|catalog| catalog.current());
+        current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
+    }
+
+    /// Whether a role may log in and has the privileges of `pg_monitor`, by the last catalog that this node has seen.
+    pub fn may_monitor(&self, user: &str) -> bool {
+        let Some(catalog) = self.catalog.get().map(|catalog| catalog.current()) else { return false };
+        login::admit(catalog.roles(), user).is_ok_and(|role| catalog.acts_as(role.oid, MONITOR))
+    }
+
+    /// The time since PD last renewed the catalog lease, about a second at most while all is well. `None` without a lease.
+    pub fn lease_age(&self) -> Option<Duration> {
+        self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
+    }
+
+    /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
+    pub async fn administer(self: &Arc<Self>, statement: &str) -> SqlResult<()> {
+        let catalog = self.catalog.get().ok_or_else(starting_up)?;
+        let database = crate::ddl::database::resolve(&catalog.current(), POSTGRES)?;
+        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let startup = Startup { user: POSTGRES.into(), database: POSTGRES.into(), parameters, ..Startup::default() };
+        let mut session = Session::new(
+            Arc::clone(self),
+            Arc::clone(catalog),
+            (&startup, crate::catalog::role::POSTGRES_OID, database),
+        )?;
+        let done = async {
+            session.simple(statement).await?;
+            while session.next().await?.is_some() {}
+            Ok(())
+        }
+        .boxed()
+        .await;
+        session.close().await;
+        done
+    }
+
+    /// What a client has to show. 28000 when the login rules refuse the client, 57P03 when this node does not know the current roles.
+    pub async fn proof(&self, applicant: &Applicant<'_>) -> SqlResult<Proof> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
         let refused = |error: SqlError| {
             let message = "the database system is not accepting connections";
             SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
         };
         catalog.held().await.map_err(refused)?;
-        let proof = login::proof(catalog.current().roles(), user, self.now_us() as i64);
+        let proof = login::proof(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
         catalog.check().map_err(refused)?;
-        Ok(proof)
+        proof
     }
 
     /// A session for a client that has shown its [`Gateway::proof`]. 28000 for a role that may not log in, 3D000 for a database that does not
-    /// exist, 42501 without CONNECT, 53300 past the role's limit on this node, 57P03 before the start.
+    /// exist, 42501 without CONNECT, 53300 past the role's or the database's limit on this node, 57P03 before the start.
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
         let current = catalog.current();
@@ -151,15 +209,24 @@ impl Gateway {
             let error = denied(format!("permission denied for database \"{name}\""));
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
+        let id = database.id;
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
-        if !role.superuser
-            && usize::try_from(role.connection_limit).is_ok_and(|limit| self.backends.of_role(role.oid) > limit)
-        {
-            return Err(SqlError::new(
-                SqlState::TOO_MANY_CONNECTIONS,
-                format!("too many connections for role \"{}\"", role.name),
-            )
-            .fatal());
+        for (kind, name, limit, sessions) in [
+            ("role", &role.name, role.connection_limit, self.backends.count(|backend| backend.role == role.oid)),
+            (
+                "database",
+                name,
+                current.roles().database_limit(id),
+                self.backends.count(|backend| backend.database.id == id),
+            ),
+        ] {
+            if !role.superuser && usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
+                return Err(SqlError::new(
+                    SqlState::TOO_MANY_CONNECTIONS,
+                    format!("too many connections for {kind} \"{name}\""),
+                )
+                .fatal());
+            }
         }
         Ok(session)
     }
@@ -169,9 +236,9 @@ impl Gateway {
         self.backends.len()
     }
 
-    /// Cancels what every session is doing.
-    pub fn cancel_all(&self) {
-        self.backends.cancel_all();
+    /// Ends every session with 57P01.
+    pub fn terminate_all(&self) {
+        self.backends.terminate_all();
     }
 
     /// A CancelRequest, for a session of this node or of another one. A wrong secret is not told apart from a wrong process id.
@@ -256,7 +323,7 @@ impl Gateway {
                 Ok(()) => break,
                 Err(error) if clock.now() >= deadline => return Err(error.into()),
                 Err(error) => {
-                    tracing::warn!(version, %error, "a catalog version was not published yet");
+                    tracing::info!(version, %error, "a catalog version was not published yet");
                     clock.sleep(PUBLISH_PAUSE).await;
                 }
             }

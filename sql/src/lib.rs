@@ -22,6 +22,7 @@
 
 pub mod access;
 pub mod advisory;
+pub mod backup;
 pub mod catalog;
 pub mod codec;
 pub mod copy;
@@ -33,6 +34,7 @@ mod garbage;
 pub mod gateway;
 pub mod keyplan;
 pub mod login;
+pub mod memory;
 pub mod name;
 pub mod notify;
 pub mod planted;
@@ -48,7 +50,7 @@ pub mod work;
 
 pub use error::{Report, Severity, SqlError, SqlResult, SqlState};
 pub use gateway::{Gateway, GatewayConfig};
-pub use login::{Proof, Verifier};
+pub use login::{Applicant, Proof, Verifier};
 pub use reader::Reader;
 pub use session::{
     CancelToken, CopyFormat, Field, RowBatch, RowShape, Session, Startup, StatementDescription, Step, TransactionStatus,

@@ -47,6 +47,7 @@ pub struct Node {
     data_dir: PathBuf,
     log: PathBuf,
     power: Option<Power>,
+    certs: Option<String>,
     process: Option<Child>,
 }
 
@@ -89,13 +90,33 @@ impl Node {
     }
     /// `flaredb ctl --endpoint <this node> --output json <args>`, parsed.
     pub fn ctl(&self, args: &[&str]) -> Result<serde_json::Value> {
-        let out = Command::new(binary())
-            .args(["ctl", "--endpoint", &self.address(), "--output", "json"])
-            .args(args)
+        let out = output(self.command("ctl").args(args))
+            .map_err(|error| anyhow::anyhow!("ctl {}: {error}", args.join(" ")))?;
+        serde_json::from_str(&out).with_context(|| format!("ctl {}: {out}", args.join(" ")))
+    }
+    /// `flaredb <verb> --endpoint <this node> --output json`, with the cluster's certificates.
+    pub fn command(&self, verb: &str) -> Command {
+        let mut command = Command::new(binary());
+        command.args([verb, "--endpoint", &self.address(), "--output", "json"]);
+        command.args(self.certs.iter().flat_map(|dir| ["--certs-dir", dir]));
+        command
+    }
+    /// Sets a password with `ctl login`.
+    pub fn set_password(&self, role: &str, password: &str) -> Result<()> {
+        let file = self.log.with_extension("password");
+        fs::write(&file, password)?;
+        output(self.command("ctl").args(["login", "set-password", role]).stdin(File::open(file)?)).map(drop)
+    }
+    /// Asks the HTTP port with curl: the body, or the body and the reason after a status from 400 on.
+    pub fn get(&self, scheme: &str, path: &str, flags: &[&str]) -> Result<String> {
+        let url = format!("{scheme}://{}{path}", self.http_address());
+        let out = Command::new("curl")
+            .args(["-sS", "--fail-with-body", "--noproxy", "*", "--max-time", "20", &url])
+            .args(flags)
             .output()?;
-        ensure!(out.status.success(), "ctl {}: {}", args.join(" "), String::from_utf8_lossy(&out.stderr));
-        serde_json::from_slice(&out.stdout)
-            .with_context(|| format!("ctl {}: {}", args.join(" "), String::from_utf8_lossy(&out.stdout)))
+        let body = String::from_utf8_lossy(&out.stdout).into_owned();
+        ensure!(out.status.success(), "{body}{}", String::from_utf8_lossy(&out.stderr));
+        Ok(body)
     }
     /// `ctl region verify` of one region, whether its replicas are equal or not (the exit code says that too).
     pub fn verify(&self, region: &str) -> Result<serde_json::Value> {
@@ -108,10 +129,22 @@ impl Node {
         ensure!(equal == out.status.success(), "exit code {:?} of {rows}", out.status.code());
         Ok(rows[0].clone())
     }
-    fn signal(&self, signal: Signal) {
+    /// Sends a signal to the running process.
+    pub fn signal(&self, signal: Signal) {
         let pid = self.pid().expect("the node runs");
         kill_process(Pid::from_raw(pid as i32).expect("a pid"), signal).expect("our own child takes a signal");
     }
+}
+
+fn folder() -> tempfile::TempDir {
+    tempfile::Builder::new().prefix("flaredb-test-").tempdir().expect("temporary folder")
+}
+
+/// Runs a command to its end: its standard output, or its standard error after a failure.
+pub fn output(command: &mut Command) -> Result<String> {
+    let out = command.output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr).trim());
+    Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
 }
 
 /// Connects and lets the connection run beside.
@@ -122,6 +155,24 @@ pub async fn connect(connection: &str) -> Result<Client> {
     Ok(client)
 }
 
+/// The rows of statements as text: `|` between columns, a line for each row.
+pub async fn rows(client: &Client, sql: &str) -> String {
+    let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    let line = |message| match message {
+        tokio_postgres::SimpleQueryMessage::Row(row) => {
+            Some(Vec::from_iter((0..row.len()).map(|at| row.get(at).unwrap_or_default())).join("|"))
+        }
+        _ => None,
+    };
+    Vec::from_iter(messages.into_iter().filter_map(line)).join("\n")
+}
+
+/// The SQLSTATE of statements that must fail.
+pub async fn refusal(client: &Client, sql: &str) -> String {
+    let error = client.batch_execute(sql).await.expect_err(sql);
+    error.code().unwrap_or_else(|| panic!("{sql}: {error:?}")).code().to_owned()
+}
+
 /// A cluster; its processes end with it. Its folder stays when the test panics, and is named.
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -130,6 +181,7 @@ pub struct Cluster {
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
     power: bool,
+    certs: Option<String>,
 }
 
 impl Cluster {
@@ -140,9 +192,39 @@ impl Cluster {
 
     /// The same, with more arguments to each `flaredb start`; with `power` its power can fail.
     pub fn launch_with(nodes: usize, extra_args: &[&str], power: bool) -> Cluster {
-        let dir = tempfile::Builder::new().prefix("flaredb-test-").tempdir().expect("temporary folder");
         let extra_args = extra_args.iter().map(|&a| a.into()).collect();
-        let mut cluster = Cluster { nodes: vec![], founders: nodes, dir, extra_args, power };
+        Self::found(Cluster { nodes: vec![], founders: nodes, dir: folder(), extra_args, power, certs: None })
+    }
+
+    /// A cluster with TLS on all ports, which serves and has no password yet. Its certificates are `node` and `client.admin`.
+    pub fn start_secured(nodes: usize) -> Cluster {
+        let dir = folder();
+        let certs = dir.path().join("certs").display().to_string();
+        for verb in
+            [&["create-ca"][..], &["create-node", "127.0.0.1", "localhost"], &["create-client", "admin", "--admin"]]
+        {
+            output(Command::new(binary()).args(["cert", "--certs-dir", &certs]).args(verb))
+                .expect("certificates are made");
+        }
+        let cluster = Self::found(Cluster {
+            nodes: vec![],
+            founders: nodes,
+            dir,
+            extra_args: vec![],
+            power: false,
+            certs: Some(certs),
+        });
+        cluster.nodes.iter().for_each(|node| drop(node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves")));
+        cluster
+    }
+
+    /// The directory of a secured cluster's certificates.
+    pub fn certs(&self) -> &str {
+        self.certs.as_deref().expect("a secured cluster")
+    }
+
+    fn found(mut cluster: Cluster) -> Cluster {
+        let nodes = cluster.founders;
         for n in 1..=nodes {
             cluster.nodes.push(cluster.node(n));
         }
@@ -161,6 +243,7 @@ impl Cluster {
             data_dir: dir.join(format!("node{n}")),
             log: dir.join(format!("node{n}.log")),
             power: self.power.then(|| Power::new(dir, &format!("node{n}"))),
+            certs: self.certs.clone(),
             process: None,
         }
     }
@@ -205,6 +288,7 @@ impl Cluster {
             .args(["--sql-listen", &node.sql.address()])
             .args(["--http-listen", &node.http.address()])
             .args(["--join", &join.join(",")])
+            .args(node.certs.as_ref().map_or(vec!["--insecure"], |dir| vec!["--certs-dir", dir]))
             .args(&self.extra_args)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("log file"))

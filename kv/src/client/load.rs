@@ -1,124 +1,77 @@
-//! Filling a range that nobody else reads or writes yet: rows are gathered, sorted, and written at one timestamp.
+//! Bulk loads: sorted runs are written without a transaction, into ranges that no other client reads or writes yet.
 
-use std::ops::Range;
-
-use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, channel::oneshot, future::BoxFuture, stream};
 use proto::{
     Timestamp,
-    wire::{KeyValue, LoadRequest, kv_request::Body, kv_response},
+    wire::{LoadRequest, kv_request::Body, kv_response},
 };
 
-use crate::{Error, error::Refusal};
+use crate::{Error, Rows, Run, error::Refusal};
 
 use super::{
     Client,
     backoff::Backoff,
-    commit::{MAX_REQUEST_BYTES, MAX_REQUEST_KEYS},
     read::{unexpected, wrong_answer},
+    resolver::LockWait,
 };
 
-/// Requests under way at once: one is evaluated, one is replicated, one is applied, one is on its way.
-const MAX_PARALLEL: usize = 4;
-
-/// Rows in one piece of memory.
-#[derive(Debug, Default)]
-pub struct Rows {
-    memory: Vec<u8>,
-    places: Vec<Place>,
-}
-
-/// Where in it a row is: key, then value.
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    start: u32,
-    value: u32,
-    end: u32,
-}
-
-impl Rows {
-    /// Adds one. Less than 4 GiB fit.
-    pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let [start, key_end, end] = [0, key.len(), key.len() + value.len()].map(|at| self.memory.len() + at);
-        let place = |at: usize| u32::try_from(at).map_err(|_| Error::TooLarge("rows that are loaded at once".into()));
-        self.places.push(Place { start: place(start)?, value: place(key_end)?, end: place(end)? });
-        self.memory.extend_from_slice(key);
-        self.memory.extend_from_slice(value);
-        Ok(())
-    }
-
-    /// There are none.
-    pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
-    }
-
-    /// Bytes that they take.
-    pub fn bytes(&self) -> usize {
-        self.memory.len() + self.places.len() * size_of::<Place>()
-    }
-
-    /// Sorts them by key; [`Error::AlreadyExists`] for a key that comes twice.
-    fn sort(&mut self) -> Result<(), Error> {
-        let memory = &self.memory;
-        let key = |place: &Place| &memory[place.start as usize..place.value as usize];
-        self.places.sort_unstable_by(|a, b| key(a).cmp(key(b)));
-        match self.places.windows(2).find(|pair| key(&pair[0]) == key(&pair[1])) {
-            Some(twice) => Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key(&twice[0])) }),
-            None => Ok(()),
-        }
-    }
-}
+/// Requests under way at once: the leader builds one file while the replicas ingest another.
+const MAX_PARALLEL: usize = 2;
+/// Bytes of a request's run. The file of the run fits into a proposal, even without compression.
+const REQUEST_BYTES: usize = 6 << 20;
 
 impl Client {
-    /// Writes `rows` at `ts`, which is the start of a transaction of this client that is still open: a read at `ts` or later sees all
-    /// of them once this has completed. Nobody else may read or write their range before it is published. What was written when this
-    /// fails, or is dropped, stays. `distinct`: [`Error::AlreadyExists`] for a key that was loaded before with another value; then one
-    /// call at a time.
-    pub async fn load(&self, ts: Timestamp, mut rows: Rows, distinct: bool) -> Result<(), Error> {
-        rows.sort()?;
-        let (memory, places) = (Bytes::from(rows.memory), rows.places);
-        let one = |piece: Range<usize>| self.load_piece(ts, memory.clone(), places[piece].to_vec(), distinct);
-        stream::iter(pieces(&places)).map(one).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await
+    /// Writes `run` at `ts`, the start of an open transaction of this client. Reads at `ts` or later see all rows once this has completed.
+    /// Rows that were written stay when the load fails or is dropped.
+    ///
+    /// `distinct`: [`Error::AlreadyExists`] for a key that has a value from another timestamp. Such loads of one range must not overlap in time.
+    pub async fn load(&self, ts: Timestamp, mut run: Run, distinct: bool) -> Result<(), Error> {
+        let mut requests = Vec::new();
+        let bytes = run.bytes().len();
+        // Equal parts, so that no small rest is left.
+        let part_bytes = bytes.div_ceil(bytes.div_ceil(REQUEST_BYTES).max(1));
+        while run.first_key().is_some() {
+            let limit = if run.bytes().len() <= REQUEST_BYTES { REQUEST_BYTES } else { part_bytes };
+            let (part, rest) = run.split(|_, bytes| bytes <= limit);
+            requests.push(self.load_part(ts, part, distinct).boxed());
+            run = rest;
+        }
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await
     }
 
-    /// So many rows as fit into a request, unless a region ends among them.
-    async fn load_piece(&self, ts: Timestamp, memory: Bytes, piece: Vec<Place>, distinct: bool) -> Result<(), Error> {
-        let key = |place: &Place| memory.slice(place.start as usize..place.value as usize);
-        let row =
-            |place: &Place| KeyValue { key: key(place), value: memory.slice(place.value as usize..place.end as usize) };
-        let mut piece = &piece[..];
-        let mut backoff = Backoff::ROUTING;
-        let mut deadline = self.deadline();
-        while let Some(first) = piece.first() {
-            let route = self.locate(&key(first), deadline).await?;
-            let here = piece.partition_point(|place| route.region.range.contains(&key(place))).max(1);
-            let request = LoadRequest { rows: piece[..here].iter().map(row).collect(), ts: ts.0, distinct };
-            let attempt = self.attempt(&route, Body::Load(request), backoff.patience(), deadline).await;
+    /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
+    pub fn load_in_background(&self, rows: Rows, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
+        let (client, (done, outcome)) = (self.clone(), oneshot::channel());
+        let load = async move {
+            let run = rows.sort()?;
+            // An earlier commit may have the very next timestamp of PD. The load must lie above that commit.
+            client.timestamp().await?;
+            let txn = client.begin().await?;
+            client.load(txn.start_ts(), run, distinct).await
+        };
+        self.inner.spawn.spawn(load.map(|result| drop(done.send(result))).boxed());
+        outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
+    }
+
+    /// Sends one request to each region of the run.
+    async fn load_part(&self, ts: Timestamp, mut run: Run, distinct: bool) -> Result<(), Error> {
+        let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockWait::on_keys());
+        while let Some(first) = run.first_key() {
+            let route = self.locate(first, deadline).await?;
+            let (here, rest) = run.split(|key, _| route.region.range.contains(key));
+            let ingest = here.bytes().len() >= self.inner.config.ingest_bytes;
+            let request = LoadRequest { run: here.bytes().clone(), ts: ts.0, distinct, ingest };
+            // A repeated request would build and replicate the file once more.
+            let patience = backoff.patience() * (1 + (here.bytes().len() >> 21) as u32);
+            let attempt = self.attempt(&route, Body::Load(request), patience, deadline).await;
             let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
-            match reply.response.body {
-                Some(kv_response::Body::Load(response)) => match response.error.map(Refusal::from) {
-                    None => piece = &piece[here..],
-                    Some(refusal) => return Err(unexpected(refusal)),
-                },
-                _ => return Err(wrong_answer("load")),
+            let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
+            match response.error.map(Refusal::from) {
+                None => (run, backoff, deadline) = (rest, Backoff::ROUTING, self.deadline()),
+                Some(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Some(refusal) => return Err(unexpected(refusal)),
             }
-            (backoff, deadline) = (Backoff::ROUTING, self.deadline());
         }
         Ok(())
     }
-}
-
-/// Cuts sorted rows so that each piece fits into a request.
-fn pieces(places: &[Place]) -> Vec<Range<usize>> {
-    let (mut pieces, mut start, mut bytes) = (Vec::new(), 0, 0);
-    for (at, place) in places.iter().enumerate() {
-        let len = (place.end - place.start) as usize;
-        if at > start && (bytes + len > MAX_REQUEST_BYTES || at - start == MAX_REQUEST_KEYS) {
-            pieces.push(start..at);
-            (start, bytes) = (at, 0);
-        }
-        bytes += len;
-    }
-    pieces.push(start..places.len());
-    pieces
 }

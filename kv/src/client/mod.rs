@@ -54,7 +54,6 @@ use keeper::Keeper;
 use near::Source;
 use region_map::RegionMap;
 
-pub use load::Rows;
 pub use region_map::Route;
 pub use row_locks::{LockedRow, OnLocked, RowLock};
 pub use scan::{Page, Scan, ScanOptions};
@@ -87,6 +86,8 @@ pub struct ClientConfig {
     pub spill_bytes: usize,
     /// Rows that one transaction has locked in the leaders' memory; more are written as locks.
     pub spill_rows: usize,
+    /// From so many bytes on the replicas ingest a load as a file. Smaller files would only make work for compactions.
+    pub ingest_bytes: usize,
     /// A bug, for tests of the tests.
     pub plant: Plant,
 }
@@ -100,6 +101,7 @@ impl Default for ClientConfig {
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
             spill_rows: 100_000,
+            ingest_bytes: 256 << 10,
             plant: Plant::default(),
         }
     }

@@ -6,9 +6,8 @@ use proto::{
     Batch, KeyRange, Timestamp,
     wire::{
         CheckSecondariesRequest, CheckTxnRequest, CommitRequest, DropGenerationsRequest, HeartbeatTxnRequest, KeyError,
-        KeyValue, LoadRequest, LockRecord, Mutation, MutationKind, PrewriteRequest, ResolveRequest, RollbackRequest,
-        ValidateRequest, check_secondaries_response::Outcome as Found, check_txn_response::Outcome as Fate,
-        key_error::Kind, op,
+        LockRecord, Mutation, MutationKind, PrewriteRequest, ResolveRequest, RollbackRequest, ValidateRequest,
+        check_secondaries_response::Outcome as Found, check_txn_response::Outcome as Fate, key_error::Kind, op,
     },
 };
 use raftstore::engine::{Cf, Engine, Snapshot, memory::MemoryEngine};
@@ -169,12 +168,15 @@ fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 
 /// `load TS a=1 b=2 … [distinct=true]`
 fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let mut request = LoadRequest { ts: next(args, "ts")?, distinct: key(args, "distinct")?, rows: Vec::new() };
+    let (ts, distinct, mut rows) = (Timestamp(next(args, "ts")?), key(args, "distinct")?, crate::Rows::default());
     while let Some((key, value)) = args.next_key() {
-        request.rows.push(KeyValue { key: key.to_string().into(), value: value.to_string().into() });
+        rows.push(key.as_bytes(), value.as_bytes());
     }
-    let (batch, response) = txn::load(reader, &request)?;
-    Ok((batch, response.error.as_ref().map_or_else(|| "loaded".into(), show_error)))
+    let run = rows.sort()?;
+    match txn::load::check_distinct(reader, &run, ts)?.filter(|_| distinct) {
+        Some(refused) => Ok((Default::default(), show_error(&refused))),
+        None => Ok((txn::load::puts(&run, ts), "loaded".into())),
+    }
 }
 
 /// `secondaries START KEY…`

@@ -28,7 +28,7 @@ use proto::{
 };
 use raftstore::{
     Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, Target,
-    engine::{Cf, Engine, EngineError, Snapshot, WriteBatch, WriteOp, memory::MemoryEngine},
+    engine::{Cf, Engine, EngineError, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
 };
 
 use crate::{
@@ -149,6 +149,7 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
                 ops.push(WriteOp::Put(m.to_cf(), m.to_key, value.into()));
                 ops.push(WriteOp::Delete(from, m.from_key));
             }
+            Some(Kind::Ingest(ingest)) => engine.ingest_file(ingest.cf(), ingest.file)?,
             // Nobody else holds the state: there is nothing to compare.
             Some(Kind::Mark(_)) => {}
             None => return Err(EngineError::Corrupt("an operation of no kind".into())),
@@ -193,6 +194,10 @@ impl RegionStore for LocalStore {
         }
         let _writing = self.writing.lock();
         apply(&self.engine, batch).map_err(|e| ProposeError::Unknown(e.to_string()))
+    }
+
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
+        self.engine.sorted_file(records)
     }
 
     /// No region sleeps here.

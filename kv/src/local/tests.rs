@@ -393,21 +393,21 @@ async fn a_range_is_filled_without_transactions() {
     let txn = client.begin().await.unwrap();
     let rows = |pairs: &[(&str, &str)]| {
         let mut rows = crate::Rows::default();
-        pairs.iter().for_each(|(key, value)| rows.push(key.as_bytes(), value.as_bytes()).unwrap());
+        pairs.iter().for_each(|(key, value)| rows.push(key.as_bytes(), value.as_bytes()));
         rows
     };
-    client.load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]), true).await.unwrap();
+    client.load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]).sort().unwrap(), true).await.unwrap();
+    assert_eq!(scan(&txn, ScanOptions::default()).await, "b=1 e=3 n=5");
     // Borders move meanwhile.
     local.refuse_one_of(2);
-    client.load(txn.start_ts(), rows(&[("z", "6"), ("c", "2"), ("f", "4"), ("b", "1")]), true).await.unwrap();
+    client.load_in_background(rows(&[("z", "6"), ("c", "2"), ("f", "4")]), true).await.unwrap();
     local.refuse_one_of(0);
     let all = "b=1 c=2 e=3 f=4 n=5 z=6";
-    assert_eq!(scan(&txn, ScanOptions::default()).await, all);
-    for twice in [&[("b", "7"), ("g", "8")][..], &[("h", "1"), ("g", "1"), ("h", "2")]] {
-        let refused = client.load(txn.start_ts(), rows(twice), true).await.unwrap_err();
+    for twice in [&[("b", "1"), ("g", "8")][..], &[("h", "1"), ("g", "1"), ("h", "2")]] {
+        let refused = client.load_in_background(rows(twice), true).await.unwrap_err();
         assert!(matches!(refused, Error::AlreadyExists { .. }), "{refused}");
     }
     assert_eq!(scan(&client.begin().await.unwrap(), ScanOptions::default()).await, all);
-    let early = client.load(Timestamp::MAX, rows(&[("a", "1")]), false).await.unwrap_err();
+    let early = client.load(Timestamp::MAX, rows(&[("a", "1")]).sort().unwrap(), false).await.unwrap_err();
     assert!(matches!(early, Error::BadTimestamp(_)), "{early}");
 }

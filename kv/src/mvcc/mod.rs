@@ -14,6 +14,7 @@
 //! What it does not do: collect garbage; that is [`crate::gc`].
 
 pub mod changes;
+pub mod committed;
 pub mod lock;
 #[cfg(test)]
 mod property;

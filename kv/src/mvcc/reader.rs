@@ -1,10 +1,7 @@
 //! Reads of single keys. PURE over a snapshot.
 
 use bytes::Bytes;
-use proto::{
-    Cf, KeyRange, Timestamp,
-    wire::{KeyValue, LockRecord},
-};
+use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
 use raftstore::engine::Snapshot;
 
 use crate::codec;
@@ -138,25 +135,27 @@ impl<'a> Reader<'a> {
         Ok(exists)
     }
 
-    /// Of `rows`, sorted by key, the first whose key has another value. For ranges that are being filled: no key has an older version.
-    pub fn other_value(&self, rows: &[KeyValue]) -> Result<Option<Bytes>, Fault> {
-        let (Some(first), Some(last)) = (rows.first(), rows.last()) else { return Ok(None) };
-        let mut upper = Vec::with_capacity(last.key.len() + codec::TS_LEN + 1);
-        codec::versioned_into(&mut upper, &last.key, Timestamp::ZERO);
-        upper.push(0);
-        let mut cursor = self.snapshot.cursor(Cf::Data, &first.key, &upper);
+    /// The first of the sorted `keys` that has a value, unless `own` has written that value. All keys are in `range`.
+    pub fn first_taken<'k>(
+        &self,
+        range: &KeyRange,
+        keys: impl Iterator<Item = &'k [u8]>,
+        own: Timestamp,
+    ) -> Result<Option<Bytes>, Fault> {
+        let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
-        for row in rows {
-            // Where nothing is yet, one look is enough for many rows.
-            if stands && cursor.key() < row.key {
-                stands = cursor.seek(&row.key)?;
+        for key in keys {
+            let mut steps = 0;
+            while stands && cursor.key() < key {
+                steps += 1;
+                stands = if steps > super::scan::STEPS_BEFORE_SEEK { cursor.seek(key)? } else { cursor.next()? };
             }
             if !stands {
-                return Ok(None);
+                break;
             }
-            let here = codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == row.key);
-            if here && Version::decode(&row.key, cursor.value())?.value != row.value {
-                return Ok(Some(row.key.clone()));
+            let here = codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key);
+            if here && Version::decode(key, cursor.value())?.start_ts != own && self.exists(key)? {
+                return Ok(Some(Bytes::copy_from_slice(key)));
             }
         }
         Ok(None)

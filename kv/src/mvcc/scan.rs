@@ -27,13 +27,13 @@ use super::{
 };
 
 /// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
-const STEPS_BEFORE_SEEK: usize = 8;
+pub(super) const STEPS_BEFORE_SEEK: usize = 8;
 /// Rows that are gathered before the locks among them are looked for: opening a cursor costs about as much as reading a few of them.
 const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
 /// And bytes: they stay in the processor's cache.
 const WINDOW_BYTES: u64 = 64 << 10;
 /// Records one page looks at, whatever it returns: it bounds how long a scan over deleted rows takes to answer.
-const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
+pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
 /// How to scan.
 #[derive(Clone, Copy, Debug)]

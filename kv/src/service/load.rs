@@ -1,43 +1,66 @@
-//! Rows of a range that nobody else reads or writes yet.
+//! Bulk loads on the leader. A large run becomes one sorted file, which every replica ingests from one log entry.
 //!
-//! No latches: the next request is evaluated while the one before is replicated. Their rows lie below reads that were served, which
-//! nobody can notice where nobody reads.
+//! Loads take no latches, and their versions may lie below reads that were served. No other client uses their range yet.
 
+use bytes::Bytes;
 use proto::{
-    Timestamp,
-    wire::{LoadRequest, RegionError, kv_response::Body},
+    Batch, Cf, Timestamp,
+    wire::{KeyError, LoadRequest, LoadResponse, RegionError, kv_response::Body},
 };
+use raftstore::RegionSnapshot;
 
-use crate::{Reply, mvcc::Fault, txn};
+use crate::{Reply, Run, mvcc::Fault, txn::load};
 
 use super::{Call, check_keys, read::reply};
 
 impl Call<'_> {
     pub(super) async fn load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
-        let answer = |response| Ok(reply(Body::Load(response)));
+        let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
         if let Err(refused) = self.check_timestamp(ts).await? {
-            return answer(txn::load_failed(refused));
+            return answer(Some(refused));
         }
-        if let Some(pair) = request.rows.windows(2).find(|pair| pair[0].key >= pair[1].key) {
-            let fault = Fault::corrupt(&pair[1].key, "the rows of a load are not sorted, or not distinct");
-            return answer(txn::load_failed(fault.into()));
-        }
-        // One that comes late must not bring back what was deleted since, and collected.
+        let run = match Run::parse(request.run.clone()) {
+            Ok(run) => run,
+            Err(reason) => return answer(Some(Fault::corrupt(&[], reason).into())),
+        };
+        let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else {
+            return answer(Some(Fault::corrupt(&[], "a load has no rows").into()));
+        };
+        // A late load must not bring back what was deleted and collected since.
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
-        check_keys(&snapshot.region, request.rows.iter().map(|row| row.key.as_ref()))?;
+        check_keys(&snapshot.region, [first, last])?;
         if let Err(refused) = self.check_age(ts).await? {
-            return answer(txn::load_failed(refused));
+            return answer(Some(refused));
         }
-        let evaluated = txn::load(&self.reader(&snapshot), &request);
-        match evaluated {
-            Ok((batch, response)) if !batch.is_empty() => {
-                self.propose(&snapshot, batch, move |_| drop(begun)).await?;
-                answer(response)
-            }
-            Ok((_, response)) => answer(response),
-            Err(fault) => answer(txn::load_failed(fault.into())),
+        match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
+            Ok(batch) => self.propose(&snapshot, batch, move |_| drop(begun)).await?,
+            Err(refused) => return answer(Some(refused)),
         }
+        answer(None)
+    }
+
+    fn evaluate_load(
+        &self,
+        snapshot: &RegionSnapshot,
+        request: &LoadRequest,
+        run: &Run,
+        ends: [&[u8]; 2],
+    ) -> Result<Batch, KeyError> {
+        let ts = Timestamp(request.ts);
+        if request.distinct
+            && let Some(refused) = load::check_distinct(&self.reader(snapshot), run, ts)?
+        {
+            return Err(refused);
+        }
+        if !request.ingest {
+            return Ok(load::puts(run, ts));
+        }
+        let file = self.inner.store.sorted_file(&|put| load::records(run, ts, put)).map_err(Fault::from)?;
+        let [first_key, last_key] = ends.map(Bytes::copy_from_slice);
+        let mut batch = Batch::default();
+        batch.ingest(Cf::Data, first_key, last_key, file);
+        Ok(batch)
     }
 }

@@ -21,6 +21,7 @@
 //! A caller may stop waiting at any time: its deadline passes, or its connection breaks and the future is dropped.
 //! Latches and in-memory locks stay until the fate of the proposal is known all the same (`proposal.rs`).
 
+mod blocks;
 mod callers;
 mod load;
 mod locking;
@@ -47,8 +48,9 @@ use std::{
 };
 
 use futures::future::{Either, select};
+use parking_lot::Mutex;
 use proto::{
-    Epoch, PD_REGION, Region, RegionId, Timestamp,
+    Epoch, KeyRange, PD_REGION, Region, RegionId, Timestamp,
     wire::{
         GatewayRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant, kv_request::Body,
         kv_response,
@@ -57,7 +59,10 @@ use proto::{
 use raftstore::{Instant, RegionSnapshot, Target};
 
 use crate::{
-    Clock, GatewayDoor, Pd, RegionStore, Reply, Spawn, StoreScan, concurrency::Concurrency, planted::Plant,
+    Clock, GatewayDoor, Pd, RegionStore, Reply, Spawn, StoreScan,
+    blocks::{BlockCache, BlockLimits},
+    concurrency::Concurrency,
+    planted::Plant,
     row_locks::Wait,
 };
 
@@ -91,6 +96,7 @@ struct Inner {
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
     scan: Option<Arc<dyn StoreScan>>,
+    blocks: Arc<Mutex<BlockCache>>,
     gateway: OnceLock<Arc<dyn GatewayDoor>>,
     pd_time: PdTime,
     safe_point: SafePoint,
@@ -128,6 +134,7 @@ impl Service {
             clock: clock.clone(),
             spawn,
             scan,
+            blocks: Arc::default(),
             gateway: OnceLock::new(),
             pd_time: PdTime::new(pd.clone(), clock.clone()),
             safe_point: SafePoint::new(pd, clock),
@@ -146,6 +153,22 @@ impl Service {
     pub fn plant(mut self, plant: Plant) -> Self {
         Arc::get_mut(&mut self.inner).expect("the service is not shared yet").plant = plant;
         self
+    }
+
+    /// The same service with other bounds for its column blocks. Only before it is shared.
+    pub fn with_blocks(self, limits: BlockLimits) -> Self {
+        *self.inner.blocks.lock() = BlockCache::new(limits);
+        self
+    }
+
+    /// Memory of the column blocks, in bytes.
+    pub fn block_bytes(&self) -> usize {
+        self.inner.blocks.lock().bytes()
+    }
+
+    /// Gives the memory of all column blocks back.
+    pub fn drop_blocks(&self) {
+        self.inner.blocks.lock().remove_in(&KeyRange::default());
     }
 
     /// PD has said how old timestamps may be, in an answer to what was asked at `asked`.

@@ -106,6 +106,7 @@ impl Call<'_> {
         if let Err(refused) = announced {
             return Ok(scan_refused(refused));
         }
+        let watch = self.watch(&range, &request);
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -113,7 +114,11 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(scan_refused(refused));
         }
-        Ok(self.page(&snapshot, &range, &request))
+        Ok(match watch.map_or(Ok(None), |watch| self.block_page(&watch, &snapshot, &range, &request)) {
+            Ok(Some(page)) => page,
+            Ok(None) => self.page(&snapshot, &range, &request),
+            Err(fault) => scan_refused(fault.into()),
+        })
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
@@ -265,7 +270,7 @@ fn plain_page(snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest
     Ok(page_reply(end, rows, pairs))
 }
 
-fn page_reply(end: PageEnd, rows: u64, pairs: Vec<KeyValue>) -> Reply {
+pub(super) fn page_reply(end: PageEnd, rows: u64, pairs: Vec<KeyValue>) -> Reply {
     let (more, resume_key) = match end {
         PageEnd::Done => (false, Bytes::new()),
         PageEnd::More(key) => (true, key),

@@ -14,6 +14,7 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
     Reply,
+    blocks::Written,
     concurrency::{Published, Reign},
     mvcc::{Fault, Reader},
     planted::Planted,
@@ -312,6 +313,11 @@ impl Call<'_> {
     ) -> Result<(), RegionError> {
         let inner = self.inner;
         let target = Target { term: Some(snapshot.term), ..self.target };
+        let (blocks, written) = (inner.blocks.clone(), Written::by(&batch));
+        let then = move |applied| {
+            blocks.lock().written(&written);
+            then(applied);
+        };
         let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, then);
         match self.within("replicating", proposal).await {
             Ok(Ok(())) => Ok(()),

@@ -1,48 +1,48 @@
-//! Load: rows of a range that nobody else reads or writes yet become versions, all at the same timestamp. PURE.
+//! Load: the rows of a sorted run become versions, all at one timestamp. PURE.
 //!
-//! No lock is looked for and no conflict, since nobody can have made one. What is asked for again is written again as it is.
+//! No other client writes in the run's range, so there is no write conflict. A repeated load writes the same versions again.
 
-use bytes::{BufMut, BytesMut};
+use bytes::Bytes;
 use proto::{
-    Batch, Cf, Timestamp,
-    wire::{AlreadyExists, KeyError, KeyValue, LoadRequest, LoadResponse, key_error::Kind},
+    Batch, Cf, KeyRange, Timestamp,
+    wire::{AlreadyExists, KeyError, key_error::Kind},
 };
 
 use crate::{
-    codec::TS_LEN,
-    mvcc::{
-        Fault, Reader, WriteKind,
-        version::{self, HEADER_LEN},
-    },
+    Run, codec,
+    mvcc::{Fault, Reader, WriteKind, version},
 };
 
 use super::key_error;
 
-/// Evaluates a load.
-pub fn load(reader: &Reader<'_>, request: &LoadRequest) -> Result<(Batch, LoadResponse), Fault> {
-    if request.distinct
-        && let Some(key) = reader.other_value(&request.rows)?
-    {
-        return Ok((Batch::default(), load_failed(key_error(Kind::AlreadyExists(AlreadyExists { key })))));
+/// The refusal for a load whose keys must be new: a key has a value, or a lock may become one.
+pub fn check_distinct(reader: &Reader<'_>, run: &Run, ts: Timestamp) -> Result<Option<KeyError>, Fault> {
+    let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(None) };
+    let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
+    if let Some(lock) = reader.blocking_lock(&range, ts, ts)? {
+        return Ok(Some(key_error(Kind::Locked(lock))));
     }
-    let ts = Timestamp(request.ts);
-    let header = version::header(WriteKind::Put, ts);
-    let len = |row: &KeyValue| row.key.len() + TS_LEN + HEADER_LEN + row.value.len();
-    // One piece of memory for all of them.
-    let mut memory = BytesMut::with_capacity(request.rows.iter().map(len).sum());
-    let mut batch = Batch { ops: Vec::with_capacity(request.rows.len()) };
-    for row in &request.rows {
-        memory.put_slice(&row.key);
-        memory.put_u64(!ts.0);
-        let key = memory.split().freeze();
-        memory.put_slice(&header);
-        memory.put_slice(&row.value);
-        batch.put(Cf::Data, key, memory.split().freeze());
-    }
-    Ok((batch, LoadResponse::default()))
+    let taken = reader.first_taken(&range, run.rows().map(|(key, _)| key), ts)?;
+    Ok(taken.map(|key| key_error(Kind::AlreadyExists(AlreadyExists { key }))))
 }
 
-/// The answer to a load that was refused.
-pub fn load_failed(error: KeyError) -> LoadResponse {
-    LoadResponse { error: Some(error) }
+/// Hands the engine's records of a run to `put`, in key order.
+pub fn records<E>(run: &Run, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+    let (mut versioned, mut record) = (Vec::new(), version::header(WriteKind::Put, ts).to_vec());
+    run.rows().try_for_each(|(key, value)| {
+        codec::versioned_into(&mut versioned, key, ts);
+        record.truncate(version::HEADER_LEN);
+        record.extend_from_slice(value);
+        put(&versioned, &record)
+    })
+}
+
+/// The same records as puts, for a run that is too small for a file.
+pub fn puts(run: &Run, ts: Timestamp) -> Batch {
+    let mut batch = Batch::default();
+    let Ok(()) = records::<std::convert::Infallible>(run, ts, |key, record| {
+        batch.put(Cf::Data, Bytes::copy_from_slice(key), Bytes::copy_from_slice(record));
+        Ok(())
+    });
+    batch
 }

@@ -349,7 +349,7 @@ impl Heartbeat {
         }
         let store = self.record.id;
         match now.is_empty() {
-            false => tracing::warn!(store, reason = now, "PD did not take this store's report"),
+            false => tracing::info!(store, reason = now, "PD did not take this store's report"),
             true => tracing::info!(store, "PD takes this store's reports"),
         }
         *before = now;
@@ -440,6 +440,7 @@ mod tests {
         let region = Arc::new(Region { id: RegionId(region), range: KeyRange::default(), epoch, peers: vec![peer] });
         let (role, term, applied) = (Role::Leader, Term(term), LogIndex(applied));
         let view = ReplicaView {
+            lost_quorum: false,
             region,
             peer,
             role,

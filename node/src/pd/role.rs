@@ -144,7 +144,7 @@ impl PdRole {
         };
         match Service::start(meta, settings, now(&*self.clock)).await {
             Ok(service) => *self.running.write() = Some(Arc::new(service)),
-            Err(error) => tracing::warn!(term = seen.term.0, %error, "PD could not take office yet"),
+            Err(error) => tracing::info!(term = seen.term.0, %error, "PD could not take office yet"),
         }
     }
 
@@ -171,7 +171,7 @@ impl PdRole {
         if let Some(service) = service
             && let Err(error) = service.plan(now(&*self.clock)).await
         {
-            tracing::warn!(term = service.term().0, %error, "PD could not plan");
+            tracing::info!(term = service.term().0, %error, "PD could not plan");
         }
     }
 

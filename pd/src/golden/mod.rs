@@ -209,7 +209,7 @@ impl Runner for ClusterScript {
                 let regions =
                     args.take_key("regions").ok_or("regions=")?.split(',').map(founded).collect::<Result<_, _>>()?;
                 let records = stores.iter().map(|&id| Store { id, ..Store::default() }).collect();
-                self.cluster = Cluster::new(self.now, records, stores.into_iter().map(StoreId).collect(), regions);
+                self.cluster = Cluster::new(self.now, records, regions);
                 String::new()
             }
             "store" => {

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use proto::{Cf, Region};
+use proto::Region;
 
 use super::Round;
 use crate::{
     Applier,
-    engine::{EngineError, WriteBatch, WriteOp},
-    keys::{self, ApplyState},
+    engine::EngineError,
     log::Position,
     verify::{Marked, WAITING_AT_MOST},
 };
@@ -27,7 +26,8 @@ impl Round<'_> {
             return Ok(());
         }
         if !self.marks_early {
-            self.write_so_far(region, position)?;
+            self.note_applied(region, position);
+            self.write_so_far()?;
         }
         let snapshot = self.engine.snapshot();
         for id in std::mem::take(&mut self.marks) {
@@ -36,18 +36,6 @@ impl Round<'_> {
                 self.marked.push(Marked { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }
         }
-        Ok(())
-    }
-
-    /// What was applied up to `position` becomes visible: with how far it is, as at the end of a round.
-    fn write_so_far(&mut self, region: &Region, position: Position) -> Result<(), EngineError> {
-        let state = ApplyState { applied: position, commit: position.index };
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
-        self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
-        // From here on moves see what was written.
-        self.before = Default::default();
-        self.pending.clear();
-        self.seen = 0;
         Ok(())
     }
 }

@@ -7,11 +7,13 @@
 //! learns of it with [`Applied`] and may still send tasks that carry the region as it was.
 //!
 //! - `region_change`: entries that split the region or change its peers.
+//! - `ingest`: entries with sorted files.
 //! - `mark`: entries at which all replicas are compared.
 //! - `merge`: entries by which two regions become one.
 //! - `destroy`: what is left of a replica that is no peer any more.
 
 mod destroy;
+mod ingest;
 mod mark;
 mod merge;
 mod region_change;
@@ -130,6 +132,7 @@ struct Round<'a> {
     seen: usize,
     /// Of the entry that is being applied.
     marks: Vec<u64>,
+    files: Vec<(Cf, Bytes)>,
     marked: Vec<Marked>,
 }
 
@@ -154,6 +157,7 @@ impl<'a> Round<'a> {
             deleted: Vec::new(),
             seen: 0,
             marks: Vec::new(),
+            files: Vec::new(),
             marked: Vec::new(),
         }
     }
@@ -173,17 +177,34 @@ impl<'a> Round<'a> {
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
             return Ok(Applied::Entries { region: region.id, position, outcomes: Vec::new() });
         }
-        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut outcomes = Vec::<EntryOutcome>::with_capacity(entries.len());
         for entry in &entries {
+            let first_op = self.ops.len();
             let outcome = self.entry(&mut region, entry)?;
+            self.ingest(&region, outcomes.last().map(|previous| previous.position), first_op)?;
             self.views(&region, outcome.position)?;
             outcomes.push(outcome);
         }
         let position = outcomes.last().expect("a task has entries").position;
+        self.note_applied(&region, position);
+        Ok(Applied::Entries { region: region.id, position, outcomes })
+    }
+
+    fn note_applied(&mut self, region: &Region, position: Position) {
         // The commit index on disk must not be ahead of the log on disk; what is applied was synced there.
         let state = ApplyState { applied: position, commit: position.index };
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
-        Ok(Applied::Entries { region: region.id, position, outcomes })
+    }
+
+    /// Writes the operations so far. They must end with their applied index.
+    fn write_so_far(&mut self) -> Result<(), EngineError> {
+        self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
+        // From here on moves see what was written.
+        self.before = Default::default();
+        self.pending.clear();
+        self.deleted.clear();
+        self.seen = 0;
+        Ok(())
     }
 
     /// The region as of what was applied. Epochs only grow along a log.
@@ -286,6 +307,7 @@ impl<'a> Round<'a> {
                 self.ops.push(WriteOp::Delete(from.0, from.1));
                 self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
             }
+            Some(Kind::Ingest(ingest)) => self.files.push((known(ingest.cf)?, ingest.file)),
             Some(Kind::Mark(mark)) => self.marks.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }
@@ -349,6 +371,10 @@ pub(crate) fn check_keys(region: &Region, ops: &[wire::Op]) -> Result<(), Region
             Some(Kind::Move(m)) => {
                 key_in(m.from_cf, &m.from_key)?;
                 key_in(m.to_cf, &m.to_key)?;
+            }
+            Some(Kind::Ingest(ingest)) => {
+                key_in(ingest.cf, &ingest.first_key)?;
+                key_in(ingest.cf, &ingest.last_key)?;
             }
             Some(Kind::Mark(_)) => {}
             None => {

@@ -9,6 +9,7 @@ use super::{Cf, Cursor, Engine, PART_FAMILIES, Part, Snapshot, WriteBatch, Write
 
 /// Runs the suite; `make` gives an empty engine each time.
 pub(super) fn check(make: &dyn Fn() -> Arc<dyn Engine>) {
+    a_sorted_file_is_laid_over_the_state(&*make(), &*make());
     batches_are_atomic_and_ordered(&*make());
     snapshots_stand_still(&*make());
     families_are_apart(&*make());
@@ -175,4 +176,17 @@ fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
     carry(source, target, "made", &parts);
     target.ingest("made", &parts, Cf::Data).unwrap();
     assert_eq!(keys(&mut *target.snapshot().cursor(Cf::Data, b"", b"")), all);
+}
+
+fn a_sorted_file_is_laid_over_the_state(source: &dyn Engine, target: &dyn Engine) {
+    let file = source.sorted_file(&|put| put(b"a", b"new").and_then(|()| put(b"c", b"new"))).unwrap();
+    assert_eq!(get(&*source.snapshot(), "a"), None, "building changes nothing");
+    write(target, vec![put("a", "old"), put("b", "old")]);
+    let before = target.snapshot();
+    for _ in 0..2 {
+        target.ingest_file(Cf::Data, file.clone()).unwrap();
+    }
+    let values = |view: &dyn Snapshot| ["a", "b", "c"].map(|key| get(view, key).unwrap_or_default());
+    assert_eq!(values(&*target.snapshot()), ["new", "old", "new"]);
+    assert_eq!(values(&*before), ["old", "old", ""]);
 }

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use proto::KeyRange;
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, WriteBatch, WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
     files::MemoryFiles,
     part_name,
     parts::{self, PartWriter},
@@ -249,10 +249,22 @@ impl Engine for MemoryEngine {
     }
 
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
-        let mut records = Vec::new();
+        let mut file = Vec::new();
         for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            read_records(self.files.whole(folder, &part_name(at))?, &mut records)?;
+            file.extend_from_slice(&self.files.whole(folder, &part_name(at))?);
         }
+        self.ingest_file(cf, file.into())
+    }
+
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
+        let mut file = Records { files: &self.files, folder: String::new(), file: String::new(), bytes: Vec::new() };
+        records(&mut |key, value| file.put(key, value))?;
+        Ok(file.bytes.into())
+    }
+
+    fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
+        let mut records = Vec::new();
+        read_records(file, &mut records)?;
         let mut state = self.shared.state.write();
         state.sequence += 1;
         records.iter().for_each(|(key, value)| state.set(cf, key.clone(), Some(value.clone())));

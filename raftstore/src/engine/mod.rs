@@ -51,6 +51,11 @@ pub struct WriteBatch {
     pub ops: Vec<WriteOp>,
 }
 
+/// Takes one record: key and value.
+pub type PutRecord<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 'a;
+/// Hands over one record or more, in key order.
+pub type SortedRecords<'a> = dyn Fn(&mut PutRecord<'_>) -> Result<(), EngineError> + 'a;
+
 /// State of all regions of a store. Implemented by RocksDB and by memory (the simulator); both pass one contract suite.
 pub trait Engine: Send + Sync + 'static {
     /// A view that later writes do not change.
@@ -70,6 +75,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Lays the records of one family's parts over what is there. Visible when it returns, and durable even if writes
     /// before it are not: what it must not be mixed with has to be deleted in the same attempt. The parts stay.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
+    /// Builds a file that every engine of this kind can take with [`Engine::ingest_file`]. Changes no state.
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
+    /// As [`Engine::ingest`], for one file in memory.
+    fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError>;
 }
 
 /// A view of the state.

@@ -4,7 +4,14 @@
 //! Raft log, and after a crash RocksDB recovers to a point in time (a prefix of the batches), behind which the
 //! log is replayed. [`Engine::sync`] moves that point and with it how far the log may be cut.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use proto::KeyRange;
@@ -14,7 +21,7 @@ use rocksdb::{
 };
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, WriteBatch, WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
     files::DiskFiles,
     part_name,
     parts::{self, PartWriter},
@@ -62,10 +69,13 @@ const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::
 pub struct RocksEngine {
     db: Arc<DB>,
     files: Arc<DiskFiles>,
+    scratch_files: Arc<AtomicU64>,
 }
 
 /// The directory of the snapshots' folders, in RocksDB's own: ingested files are linked from there.
 const FILES: &str = "snapshots";
+/// The directory of sorted files while they are built or ingested. Emptied at the start.
+const SCRATCH: &str = "scratch";
 
 impl RocksEngine {
     /// Opens or creates the database in `directory`. Refused with a reason when another process has it open or
@@ -77,7 +87,27 @@ impl RocksEngine {
             .map(|(cf, name)| ColumnFamilyDescriptor::new(name, family_options(cf, options.memtable_bytes, &cache)));
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
-        Ok(RocksEngine { db: Arc::new(db), files: Arc::new(DiskFiles::open(&directory.join(FILES))?) })
+        let scratch = directory.join(SCRATCH);
+        if scratch.exists() {
+            fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
+        }
+        fs::create_dir(&scratch).map_err(|e| file_error(&scratch, &e))?;
+        Ok(RocksEngine {
+            db: Arc::new(db),
+            scratch_files: Arc::default(),
+            files: Arc::new(DiskFiles::open(&directory.join(FILES))?),
+        })
+    }
+
+    fn scratch_file(&self) -> PathBuf {
+        self.db.path().join(SCRATCH).join(format!("{}.sst", self.scratch_files.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// RocksDB syncs the files and takes them for its own.
+    fn take_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, paths).map_err(io)
     }
 
     fn family(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
@@ -150,6 +180,10 @@ fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
     } else {
         EngineError::Directory(format!("can't open the state in {place}: {text}"))
     }
+}
+
+fn file_error(path: &Path, error: &std::io::Error) -> EngineError {
+    EngineError::Io(format!("{}: {error}", path.display()))
 }
 
 fn io(error: rocksdb::Error) -> EngineError {
@@ -228,15 +262,28 @@ impl Engine for RocksEngine {
             let link = part.with_extension("link");
             // RocksDB takes the link for its own; an attempt before a crash may have left one.
             let _ = fs::remove_file(&link);
-            fs::hard_link(&part, &link).map_err(|e| EngineError::Io(format!("{}: {e}", link.display())))?;
+            fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
             links.push(link);
         }
-        if links.is_empty() {
-            return Ok(());
-        }
-        let mut options = IngestExternalFileOptions::default();
-        options.set_move_files(true);
-        self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, links).map_err(io)
+        if links.is_empty() { Ok(()) } else { self.take_files(cf, links) }
+    }
+
+    fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
+        let (path, options) = (self.scratch_file(), file_options(&table_options()));
+        let mut writer = SstFileWriter::create(&options);
+        writer.open(&path).map_err(io)?;
+        let written =
+            records(&mut |key, value| writer.put(key, value).map_err(io)).and_then(|()| writer.finish().map_err(io));
+        let file = written.and_then(|()| fs::read(&path).map_err(|e| file_error(&path, &e)));
+        // What is left goes at the next start.
+        let _ = fs::remove_file(&path);
+        file.map(Bytes::from)
+    }
+
+    fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
+        let path = self.scratch_file();
+        fs::write(&path, file).map_err(|e| file_error(&path, &e))?;
+        self.take_files(cf, vec![path])
     }
 }
 

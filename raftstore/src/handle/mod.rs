@@ -22,7 +22,7 @@ use crate::{
     clock::MonotonicClock,
     config::{Planted, StoreConfig},
     effect::{AdminChange, AdminRequest, Answer, Effects, Event, ProposeRequest, Seen},
-    engine::{Engine, EngineError, Snapshot},
+    engine::{Engine, EngineError, Snapshot, SortedRecords},
     metrics::{Counted, Metrics, SnapshotCounts},
     region::{ReplicaView, Role, merge::moved_on, message},
     snapshot::{RECEIVING_AT_MOST, Receiving},
@@ -405,6 +405,11 @@ impl StoreHandle {
         };
         let replicas = if let Some(Answer::Seen) = answer { self.statuses() } else { Vec::new() };
         (replicas, self.shared.engine.snapshot())
+    }
+
+    /// Builds a file for [`Batch::ingest`].
+    pub fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<bytes::Bytes, EngineError> {
+        self.shared.engine.sorted_file(records)
     }
 
     /// One of them.

@@ -7,7 +7,7 @@ use raft::{
     SnapshotStatus, StateRole,
     eraftpb::{Message, MessageType},
 };
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{
     Replica, membership,
@@ -78,7 +78,7 @@ impl Replica {
                 SnapshotStatus::Finish
             }
             Err(reason) => {
-                warn!(region, to, reason, "a snapshot did not arrive");
+                info!(region, to, reason, "a snapshot did not arrive");
                 SnapshotStatus::Failure
             }
         };

@@ -43,6 +43,8 @@ pub(super) struct Election {
     waited: u32,
     /// Leadership as last noticed: (leads, term).
     pub(super) led: (bool, Term),
+    /// The replica has stepped down in its own term, and has heard of no leader since.
+    pub(super) lost_quorum: bool,
 }
 
 impl Election {
@@ -50,7 +52,17 @@ impl Election {
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
         let led = (false, Term::default());
-        Election { ticks, random: seed, timeout: 0, drawn_for: None, silent_ticks, eager, waited: 0, led }
+        Election {
+            ticks,
+            random: seed,
+            timeout: 0,
+            drawn_for: None,
+            silent_ticks,
+            eager,
+            waited: 0,
+            led,
+            lost_quorum: false,
+        }
     }
 
     /// A tick passed.

@@ -494,11 +494,13 @@ impl Replica {
     fn notice_changes(&mut self, now: Instant, out: &mut Outbox) {
         self.set_election_timeout();
         let led = (self.leads(), self.term());
+        let stepped_down = !led.0 && self.election.led == (true, led.1);
+        self.election.lost_quorum = (self.election.lost_quorum || stepped_down) && self.leader().is_none();
         if led == self.election.led {
             return;
         }
         if self.election.led.0 {
-            warn!(
+            info!(
                 region = self.region.id.0,
                 peer = self.peer.id.0,
                 term = led.1.0,
@@ -714,6 +716,7 @@ impl Replica {
             lease_until: until,
             asleep: self.is_asleep(),
             restorations: self.snapshots.restorations(),
+            lost_quorum: self.election.lost_quorum,
         };
         let progress = if self.leads() { self.progress(now) } else { Vec::new() };
         Seen { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }

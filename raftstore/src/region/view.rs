@@ -69,6 +69,8 @@ pub struct ReplicaView {
     pub asleep: bool,
     /// Grows when a snapshot begins to replace the replica's state, and again when it has; odd in between.
     pub restorations: u64,
+    /// The replica led until no quorum answered, and knows of no other leader.
+    pub lost_quorum: bool,
 }
 
 impl ReplicaView {

@@ -21,7 +21,7 @@ use prost::Message as _;
 use proto::{Cf, Epoch, KeyRange, LogIndex, PeerId, Region, RegionId, Term, wire};
 use protobuf::Message as _;
 use raft::eraftpb::HardState;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::content::{Content, from_wire, to_wire};
 use crate::{
@@ -243,7 +243,7 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
         on = cursor.next()?;
     }
     for folder in engine.files().folders()? {
-        warn!(folder, "files of a snapshot that came to nothing are removed");
+        info!(folder, "files of a snapshot that came to nothing are removed");
         engine.files().remove(&folder)?;
     }
     Ok(())

@@ -10,6 +10,7 @@ use super::start::{Ending, runtime};
 use crate::{
     config::{NodeSettings, StartOptions, resolve},
     logging::{self, LogOptions},
+    memory::Budget,
     process::Server,
 };
 
@@ -33,6 +34,9 @@ pub struct DemoOptions {
     /// The first node's SQL port; the others' follow it, their gRPC ports are 100 and HTTP ports 200 above.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433")]
     sql_listen: String,
+    /// The memory limit of the process, such as 4GiB [default: a quarter of the machine's]
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<Budget>,
     #[command(flatten)]
     log: LogOptions,
 }
@@ -48,13 +52,22 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
             (temporary.0.clone(), Some(temporary))
         }
     };
-    let nodes = settle(first, options.nodes, &data_dir)?;
+    let nodes = settle(first, options.nodes, &data_dir, options.memory.unwrap_or_default())?;
     runtime()?.block_on(cluster(nodes, first))
 }
 
-fn settle(first: SocketAddr, nodes: u16, data_dir: &std::path::Path) -> anyhow::Result<Vec<NodeSettings>> {
+fn settle(
+    first: SocketAddr,
+    nodes: u16,
+    data_dir: &std::path::Path,
+    memory: Budget,
+) -> anyhow::Result<Vec<NodeSettings>> {
     let last = first.port().checked_add(HTTP_PORTS_AFTER_SQL + nodes);
     ensure!(first.port() > 0 && last.is_some(), "--sql-listen {first}: a port between 1 and 65000 is needed");
+    ensure!(
+        first.ip().is_loopback(),
+        "--sql-listen {first}: the demo asks for no password, so it listens on loopback only"
+    );
     let at = |offset: u16| SocketAddr::new(first.ip(), first.port() + offset).to_string();
     let join: Vec<_> = (0..nodes).map(|n| at(GRPC_PORTS_AFTER_SQL + n)).collect();
     let node = |n: u16| {
@@ -64,6 +77,8 @@ fn settle(first: SocketAddr, nodes: u16, data_dir: &std::path::Path) -> anyhow::
             sql_listen: Some(at(n)),
             http_listen: Some(at(HTTP_PORTS_AFTER_SQL + n)),
             join: Some(join.clone()),
+            insecure: Some(true),
+            memory: Some(memory.shared_by(nodes.into())),
             ..Default::default()
         };
         options.settle()

@@ -1,8 +1,11 @@
 //! The command line: one binary is a laptop database, a node of a cluster, and the tool to look at it.
 
+mod backup;
+mod cert;
 mod ctl;
 mod demo;
 mod output;
+mod remote;
 mod start;
 mod workload;
 
@@ -26,6 +29,12 @@ enum Command {
     Start(Box<StartCommand>),
     /// Looks at a running cluster.
     Ctl(CtlOptions),
+    /// Makes certificates for nodes, administrators and clients.
+    Cert(cert::CertOptions),
+    /// Backs up the whole cluster at one timestamp, while clients go on writing.
+    Backup(backup::BackupOptions),
+    /// Restores a backup into a new cluster of any size. May be repeated after a failure.
+    Restore(backup::RestoreOptions),
     /// Load generators with built-in history checks.
     Workload(WorkloadOptions),
 }
@@ -35,7 +44,10 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
         Command::Demo(options) => demo::run(options),
         Command::Start(command) => start::run(*command),
-        Command::Ctl(options) => ctl::run(options),
+        Command::Ctl(options) => remote::print(ctl::answer(&options)),
+        Command::Cert(options) => cert::run(options),
+        Command::Backup(options) => remote::print(backup::run(options)),
+        Command::Restore(options) => remote::print(backup::restore(options)),
         Command::Workload(options) => workload::run(options),
     }
 }

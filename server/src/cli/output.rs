@@ -15,14 +15,14 @@ pub enum Output {
 
 /// Rows with named columns.
 pub struct Table {
-    columns: &'static [&'static str],
+    columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
 }
 
 impl Table {
     /// With no rows yet.
-    pub fn new(columns: &'static [&'static str]) -> Self {
-        Table { columns, rows: Vec::new() }
+    pub fn new(columns: &[&'static str]) -> Self {
+        Table { columns: columns.to_vec(), rows: Vec::new() }
     }
     /// Adds a row; as many values as there are columns.
     pub fn row(&mut self, values: Vec<Value>) {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
@@ -32,6 +33,11 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
 
 /// The runtime of sockets and sessions. As many threads as cores: what computes is in their tasks.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    // The usual soft limit of 1,024 files is less than sessions, lobbies and RocksDB need together.
+    let files = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
+        tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");
+    }
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(sql::THREAD_STACK_BYTES)

@@ -11,8 +11,8 @@ use std::{
 };
 
 use futures::FutureExt;
-use kv::Clock;
-use sql::{Gateway, SqlError, SqlState};
+use parking_lot::Mutex;
+use sql::{Gateway, SqlError, SqlState, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -24,22 +24,22 @@ use super::{
     connection::Connection,
     greeting::{self, NoSession},
     login::{self, Caller},
-    tls::Tls,
     wire::{MessageBudget, Wire},
 };
-use crate::clock::{SystemClock, Tasks, panic_message};
+use crate::{
+    clock::{Tasks, panic_message},
+    lobby::{Guest, Lobby},
+    tls::{self, Tls},
+};
 
-/// Long messages of all sessions together: an eighth of what a small machine has.
-const LONG_MESSAGES_BYTES: usize = 512 << 20;
+/// Places in the lobby beyond the limit of sessions: for CancelRequests, and for clients that deserve a reason.
+const EXTRA_GUESTS: usize = 256;
 
-/// Connections beyond the limit that are still answered: they may be CancelRequests, and the others deserve a reason.
-const EXTRA_CONNECTIONS: usize = 64;
+/// The ALPN name of PostgreSQL's protocol.
+const PROTOCOL: &[u8] = b"postgresql";
 
-/// Between attempts to accept when the process is out of file descriptors.
-const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
-
-/// The first byte of a TLS handshake: the record's type. A startup packet begins with its length, which is never that large.
-const TLS: u8 = 0x16;
+/// A client that does not read its last message holds up the end of the process for so long at most.
+const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
 /// What the door is told.
 #[derive(Clone, Debug)]
@@ -51,6 +51,10 @@ pub struct DoorConfig {
     pub startup_deadline: Duration,
     /// For clients that ask for it.
     pub tls: Option<Arc<Tls>>,
+    /// Sessions without TLS are refused.
+    pub tls_required: bool,
+    /// Bytes for the long messages of all sessions together.
+    pub message_bytes: usize,
 }
 
 /// How the process is doing, for its sessions.
@@ -67,11 +71,11 @@ pub enum Phase {
 /// What all connections share.
 pub struct SqlDoor {
     /// Set once the node has found its cluster.
-    pub gateway: Arc<OnceLock<Arc<Gateway>>>,
+    pub gateway: OnceLock<Arc<Gateway>>,
     config: DoorConfig,
     budget: MessageBudget,
     sessions: Arc<Semaphore>,
-    connections: Arc<Semaphore>,
+    throttle: Mutex<Throttle>,
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
@@ -92,10 +96,10 @@ impl SqlDoor {
     /// Nobody is let in before [`SqlDoor::serve`], and no session made before `gateway` is set.
     pub fn new(config: DoorConfig) -> Arc<Self> {
         Arc::new(SqlDoor {
-            gateway: Arc::default(),
-            budget: MessageBudget::new(LONG_MESSAGES_BYTES),
+            gateway: OnceLock::new(),
+            budget: MessageBudget::new(config.message_bytes),
             sessions: Arc::new(Semaphore::new(config.max_connections)),
-            connections: Arc::new(Semaphore::new(config.max_connections + EXTRA_CONNECTIONS)),
+            throttle: Mutex::default(),
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
             counters: Counters::default(),
@@ -106,38 +110,37 @@ impl SqlDoor {
     /// Accepts until draining starts.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let mut phase = self.phase.subscribe();
+        let mut lobby = Lobby::new(listener, self.config.max_connections + EXTRA_GUESTS);
         loop {
-            let accepted = tokio::select! {
+            tokio::select! {
                 biased;
                 _ = phase.wait_for(|p| *p != Phase::Serving) => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, _)) => self.admit(stream),
-                Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    SystemClock.sleep(ACCEPT_AGAIN_AFTER).await;
-                }
+                (stream, guest) = lobby.accept() => self.admit(stream, guest),
             }
         }
     }
 
-    /// Lets sessions end by themselves for `grace`, then ends them. Returns when all are gone.
+    /// Whether sessions are served or ended.
+    pub fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    /// Lets sessions end by themselves for `grace`, then ends them with 57P01.
     pub async fn drain(&self, grace: Duration) {
         self.phase.send_replace(Phase::Draining);
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
             self.phase.send_replace(Phase::Closing);
             if let Some(gateway) = self.gateway.get() {
-                gateway.cancel_all();
+                gateway.terminate_all();
             }
-            self.tasks.wait().await;
+            let _ = tokio::time::timeout(CLOSING_GRACE, self.tasks.wait()).await;
         }
     }
 
-    /// How TLS is spoken here, if at all.
-    pub fn tls(&self) -> Option<&Tls> {
-        self.config.tls.as_deref()
+    /// What the door was told.
+    pub fn config(&self) -> &DoorConfig {
+        &self.config
     }
     /// What has happened since the start.
     pub fn counters(&self) -> &Counters {
@@ -148,47 +151,42 @@ impl SqlDoor {
         self.gateway.get().map_or(0, |gateway| gateway.sessions())
     }
 
-    fn admit(self: &Arc<Self>, stream: TcpStream) {
-        // Past all bounds a connection is closed without a word: a word would need memory for each of them.
+    fn admit(self: &Arc<Self>, stream: TcpStream, guest: Guest) {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
-        let Ok(permit) = self.connections.clone().try_acquire_owned() else { return };
         let door = self.clone();
         self.tasks.run("sql connection", async move {
-            if let Err(error) = door.talk(stream).await {
+            if let Err(error) = door.talk(stream, guest).await {
                 tracing::debug!(%error, "connection ended");
             }
-            drop(permit);
         });
     }
 
-    async fn talk(&self, stream: TcpStream) -> io::Result<()> {
-        stream.set_nodelay(true)?;
+    /// The parts are boxed, so that a connection holds only the memory of the part that it is in.
+    async fn talk(&self, mut stream: TcpStream, guest: Guest) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
-        let address = stream.peer_addr().ok();
-        let mut caller = Caller { address, tls: None, deadline: Instant::now() + self.config.startup_deadline };
-        let direct = self.begins_with_tls(&stream, caller.deadline).await;
-        let stream = if direct {
-            stream
-        } else {
+        let deadline = Instant::now() + self.config.startup_deadline;
+        // After the deadline the greeting says why the connection ends.
+        let first = timeout_at(deadline, guest.unless_evicted(guest.first_byte(&stream))).await.ok().transpose()?;
+        let mut caller = Caller { guest, certificate: None, tls: None, deadline };
+        // libpq's `sslnegotiation=direct`.
+        let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
+        if !direct {
             let mut wire = Wire::new(stream, self.budget.clone());
-            if !self.converse(&mut wire, &caller).await {
+            if !self.converse(&mut wire, &caller).boxed().await {
                 return Ok(());
             }
-            wire.into_stream()
-        };
-        let Some(tls) = self.tls() else { return Ok(()) };
-        let (stream, binding) = timeout_at(caller.deadline, tls.accept(stream, direct)).await??;
-        caller.tls = Some(binding);
-        self.converse(&mut Wire::new(stream, self.budget.clone()), &caller).await;
+            stream = wire.into_stream();
+        }
+        let Some(tls) = &self.config.tls else { return Ok(()) };
+        let accepted =
+            timeout_at(deadline, caller.guest.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
+        // Otherwise a client could be led here with what was meant for another server.
+        if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
+            return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
+        }
+        (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
+        self.converse(&mut Wire::new(accepted.stream, self.budget.clone()), &caller).boxed().await;
         Ok(())
-    }
-
-    /// Whether the client's first byte is that of a TLS handshake (libpq's `sslnegotiation=direct`). It stays unread.
-    async fn begins_with_tls(&self, stream: &TcpStream, deadline: Instant) -> bool {
-        let mut first = [0];
-        self.tls().is_some()
-            && matches!(timeout_at(deadline, stream.peek(&mut first)).await, Ok(Ok(1)))
-            && first == [TLS]
     }
 
     /// Serves a client to its end and hangs up. True: it goes on over TLS instead, on the same socket.
@@ -197,7 +195,7 @@ impl SqlDoor {
             Ok(Ok(()) | Err(NoSession::Silent)) => {}
             Ok(Err(NoSession::Tls)) => return true,
             Ok(Err(NoSession::Refused(error))) => {
-                tracing::info!(%error, "connection refused");
+                tracing::info!(from = %caller.guest.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => {
@@ -207,7 +205,14 @@ impl SqlDoor {
                 wire.say().report(&error.fatal());
             }
         }
-        wire.close().await;
+        let _ = tokio::time::timeout(
+            self.config.startup_deadline,
+            caller.guest.unless_evicted(async {
+                wire.close().await;
+                Ok(())
+            }),
+        )
+        .await;
         false
     }
 
@@ -216,17 +221,18 @@ impl SqlDoor {
         wire: &mut Wire<S>,
         caller: &Caller,
     ) -> Result<(), NoSession> {
-        let identified = async {
+        let identified = Box::pin(async {
             let hello = greeting::hello(self, wire, caller.tls.is_some()).await?;
-            let user = greeting::user(&hello)?;
             let gateway = self.gateway.get().ok_or_else(greeting::starting_up)?;
-            login::identify(gateway, user, wire, caller).await?;
+            login::identify(gateway, &self.throttle, &hello, wire, caller).await?;
             Ok::<_, NoSession>((hello, gateway))
-        };
-        let identified = timeout_at(caller.deadline, identified).await;
+        });
+        let identified =
+            caller.guest.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, gateway) = identified.map_err(|_| startup_timeout())??;
         let _slot = self.sessions.try_acquire().map_err(|_| too_many(self.config.max_connections))?;
-        let session = greeting::welcome(gateway, hello, wire, caller.address)?;
+        let session = greeting::welcome(gateway, hello, wire, caller.guest.address)?;
+        caller.guest.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
         sql::catalog::database::within(database, serving).await;

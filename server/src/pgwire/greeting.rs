@@ -15,7 +15,6 @@ use uuid::Uuid;
 use super::{
     door::SqlDoor,
     guard::{BadFrame, NEWEST},
-    tls::Tls,
     wire::{Wire, WireError},
 };
 
@@ -65,11 +64,11 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     encrypted: bool,
 ) -> Result<Startup, NoSession> {
-    let tls = door.tls().filter(|_| !encrypted);
+    let tls = door.config().tls.as_ref().filter(|_| !encrypted);
     for _ in 0..OPENINGS_MAX {
         match wire.opening().await? {
             None => return Err(NoSession::Silent),
-            Some(PgWireFrontendMessage::Startup(_)) if tls.is_some_and(Tls::is_required) => {
+            Some(PgWireFrontendMessage::Startup(_)) if !encrypted && door.config().tls_required => {
                 return Err(NoSession::Refused(not_encrypted()));
             }
             Some(PgWireFrontendMessage::Startup(hello)) => {
@@ -117,10 +116,15 @@ pub fn user(hello: &Startup) -> Result<&str, SqlError> {
     })
 }
 
+/// The database that the client wants: by default the one with the user's name.
+pub fn database(hello: &Startup) -> Result<&str, SqlError> {
+    hello.parameters.get("database").map(String::as_str).filter(|name| !name.is_empty()).map_or_else(|| user(hello), Ok)
+}
+
 /// 57P03.
 pub fn starting_up() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up")
-        .with_hint("This node has not found its cluster yet; ask /healthz or flaredb ctl cluster status.")
+        .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
 }
 fn not_encrypted() -> SqlError {
     SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
@@ -137,19 +141,19 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Arc<Gateway>,
     hello: Startup,
     wire: &mut Wire<S>,
-    address: Option<SocketAddr>,
+    address: SocketAddr,
 ) -> Result<Session, SqlError> {
     let (user, parameter) = (user(&hello)?, |name: &str| hello.parameters.get(name).map(String::as_str));
     if parameter("replication").is_some_and(|r| !matches!(r, "false" | "off" | "no" | "0")) {
         return Err(SqlError::unsupported("a replication connection"));
     }
-    let database = parameter("database").filter(|database| !database.is_empty()).unwrap_or(user);
+    let database = database(&hello)?;
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
     let startup = sql::Startup {
         user: user.to_owned(),
         database: database.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
-        client_address: address.map(|address| address.to_string()).unwrap_or_default(),
+        client_address: address.to_string(),
     };
     let mut session = gateway.connect(startup)?;
     let secret = secret(hello.protocol_number_minor);

@@ -10,8 +10,8 @@
 //!
 //! Not done here: who is asked for what (`sql::login`).
 
-use std::net::SocketAddr;
-
+use kv::{Clock, MonotonicClock};
+use parking_lot::Mutex;
 use pgwire::{
     api::auth::sasl::{
         SCRAM_SHA_256_METHOD, SCRAM_SHA_256_PLUS_METHOD,
@@ -20,22 +20,28 @@ use pgwire::{
     error::PgWireError,
     messages::{
         PgWireFrontendMessage,
-        startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily},
+        startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
     },
 };
-use sql::{Gateway, Proof, SqlError, SqlState, Verifier};
+use sql::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
 };
 
-use super::{greeting::NoSession, wire::Wire};
+use super::{
+    greeting::{self, NoSession},
+    wire::Wire,
+};
+use crate::{clock::SystemClock, lobby::Guest};
 
 /// Who is at the other end of a socket.
 #[derive(Debug)]
 pub struct Caller {
-    /// `None` when the socket does not say.
-    pub address: Option<SocketAddr>,
+    /// The client's address, and its place in the lobby.
+    pub guest: Guest,
+    /// The common name of the client's verified certificate.
+    pub certificate: Option<String>,
     /// TLS is spoken, and this is what binds a proof to its certificate.
     pub tls: Option<ScramServerAuth>,
     /// By then a session has begun.
@@ -47,14 +53,18 @@ fn secret(verifier: Verifier) -> ScramSecret {
     ScramSecret::Verifier { salt, iterations, stored_key, server_key }
 }
 
-/// Returns when `user` has shown what it has to. FATAL 28P01 when it can't, 08P01 when it does not keep to the exchange.
+/// Returns when the client has shown what it has to. FATAL 28000 or 28P01 when it can't, 08P01 when it does not keep to the exchange.
 pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
-    user: &str,
+    throttle: &Mutex<Throttle>,
+    hello: &Startup,
     wire: &mut Wire<S>,
     caller: &Caller,
 ) -> Result<(), NoSession> {
-    let Proof::Password(verifier) = gateway.proof(user).await? else { return Ok(()) };
+    let (user, database, address) = (greeting::user(hello)?, greeting::database(hello)?, caller.guest.address.ip());
+    let applicant =
+        Applicant { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
+    let Proof::Password(verifier) = gateway.proof(&applicant).await? else { return Ok(()) };
     let scram = caller.tls.clone().unwrap_or_default();
     let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
@@ -69,7 +79,15 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
 
     wire.say().message(Authentication::SASLContinue(challenge.into()));
     let last = response(wire).await?.into_sasl_response().map_err(malformed)?;
-    let signature = pending.on_client_final_message(&last.data).map_err(|error| match error {
+    let verdict = pending.on_client_final_message(&last.data);
+    let wait = throttle.lock().attempt(SystemClock.now(), address, user, verdict.is_ok());
+    let too_many =
+        || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
+    let wait = wait.ok_or_else(too_many)?;
+    if !wait.is_zero() {
+        SystemClock.sleep(wait).await;
+    }
+    let signature = verdict.map_err(|error| match error {
         PgWireError::InvalidPassword(_) => {
             let message = format!("password authentication failed for user \"{user}\"");
             NoSession::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))

@@ -18,7 +18,6 @@ pub mod door;
 mod greeting;
 pub mod guard;
 pub mod login;
-pub mod tls;
 pub mod wire;
 
 pub use door::{DoorConfig, Phase, SqlDoor};

@@ -1,12 +1,19 @@
 //! Connections to other nodes, one per address, shared by all calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, error::Error, io, sync::Arc, time::Duration};
 
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
+
+use crate::tls::Tls;
 
 /// On loopback and in a data centre a connection is there in milliseconds; a host that takes longer is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,31 +31,60 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// How many addresses are kept. A cluster has far fewer; a list that grows past it is thrown away and refilled.
 const ADDRESSES_MAX: usize = 4096;
 
+/// TCP, or TLS over TCP.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
+
 /// Lazily opened connections that come back by themselves.
 #[derive(Debug, Default)]
-pub struct Channels(Mutex<std::collections::HashMap<Arc<str>, Channel>>);
+pub struct Channels {
+    known: Mutex<HashMap<Arc<str>, Channel>>,
+    tls: Option<Arc<Tls>>,
+}
 
 impl Channels {
+    /// With `tls` every connection uses mutual TLS, with the certificate that is current when the connection is made.
+    pub fn new(tls: Option<Arc<Tls>>) -> Channels {
+        Channels { known: Mutex::default(), tls }
+    }
+
+    /// A connection that is not shared. `limit` bounds each call.
+    pub fn open(&self, address: &str, limit: Option<Duration>) -> Result<Channel, tonic::transport::Error> {
+        let endpoint = limit.into_iter().fold(endpoint(address)?, Endpoint::timeout);
+        let (address, tls) = (address.to_owned(), self.tls.clone());
+        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone()))))
+    }
+
     /// The connection to `address` (`host:port`). Fails only on an address that can't be one.
     pub fn to(&self, address: &Arc<str>) -> Result<Channel, tonic::transport::Error> {
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         if let Some(channel) = known.get(address) {
             return Ok(channel.clone());
         }
         if known.len() >= ADDRESSES_MAX {
             known.clear();
         }
-        let channel = endpoint(address)?.connect_lazy();
+        let channel = self.open(address, None)?;
         known.insert(address.clone(), channel.clone());
         Ok(channel)
     }
 }
 
-/// How a node or tool connects.
-pub fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
+async fn connect(address: String, tls: Option<Arc<Tls>>) -> io::Result<TokioIo<Box<dyn Socket>>> {
+    let connecting = async {
+        let stream = TcpStream::connect(&address).await?;
+        stream.set_nodelay(true)?;
+        Ok(TokioIo::<Box<dyn Socket>>::new(match tls {
+            Some(tls) => Box::new(tls.connect(stream, &address).await?),
+            None => Box::new(stream),
+        }))
+    };
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
+}
+
+/// The scheme says `http` also with TLS, which is the connector's business.
+fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -57,14 +93,23 @@ pub fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
 
 /// Whether the request behind `status` certainly never left: no connection could be made.
 pub fn was_never_sent(status: &Status) -> bool {
-    let mut source: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    causes(status).any(|error| error.is::<tonic::ConnectError>())
+}
+
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |error| (*error).source())
+}
+
+/// Why a call has failed, in one line: the innermost cause alone.
+pub fn reason(status: &Status) -> String {
+    causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+/// The call has failed for a certificate, or because only one side speaks TLS.
+pub fn is_tls_fault(status: &Status) -> bool {
+    causes(status)
+        .filter_map(|error| error.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == io::ErrorKind::InvalidData)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use super::{
     MESSAGE_BYTES_MAX,
-    channels::{Channels, was_never_sent},
+    channels::{Channels, reason, was_never_sent},
     stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
 };
 
@@ -39,9 +39,9 @@ async fn ended<T>(
     match tokio::time::timeout(limit, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if was_never_sent(&status) => {
-            Err(CallError::Unreachable(format!("{address}: {}", status.message())))
+            Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
         }
-        Ok(Err(status)) => Err(CallError::Lost(format!("{address}: {}", status.message()))),
+        Ok(Err(status)) => Err(CallError::Lost(format!("{address}: {}", reason(&status)))),
         Err(_) => Err(CallError::Lost(format!("{address}: nothing within {limit:?}"))),
     }
 }

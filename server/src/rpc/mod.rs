@@ -10,8 +10,10 @@
 //! A call to this very node never comes here: it is handed over without serialising. What is *not* done
 //! here: retries and routing. A call either brings an answer or an error that says whether it was sent.
 
+mod backup;
 pub mod channels;
 pub mod client;
+mod incoming;
 mod public_kv;
 pub mod server;
 pub mod services;

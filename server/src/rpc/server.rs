@@ -1,21 +1,22 @@
-//! The gRPC port: all services, health, reflection.
+//! The gRPC port: all services, health, reflection. Each service demands a certificate role.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use tokio::sync::watch;
-use tonic::transport::Server;
+use tokio::{net::TcpListener, sync::watch};
+use tonic::{service::interceptor::InterceptedService, transport::Server};
 
 use super::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
+    incoming::{Demand, admitted},
     services::Services,
     stubs::{
-        admin_server::AdminServer, founding_server::FoundingServer, kv_server::KvServer, pd_server::PdServer,
-        public_kv_server::PublicKvServer, raft_server::RaftServer,
+        admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer, kv_server::KvServer,
+        pd_server::PdServer, public_kv_server::PublicKvServer, raft_server::RaftServer,
     },
 };
-use crate::bounded::BoundedListener;
+use crate::tls::{Tls, certificate::CertificateRole};
 
 /// Calls under way on one connection: a node's sessions share one. Past it callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;
@@ -32,7 +33,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Serves until `stopping` turns true, then lets calls under way end.
 pub async fn serve(
     services: Services,
-    listener: BoundedListener,
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let (health, health_service) = tonic_health::server::health_reporter();
@@ -53,21 +55,23 @@ pub async fn serve(
     let public = PublicKvServer::new(services.clone())
         .max_decoding_message_size(PUBLIC_MESSAGE_BYTES)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
-        .add_service(kv)
-        .add_service(raft)
-        .add_service(pd)
-        .add_service(founding)
-        .add_service(admin)
-        .add_service(public)
+        .add_service(InterceptedService::new(kv, Demand(CertificateRole::Node)))
+        .add_service(InterceptedService::new(raft, Demand(CertificateRole::Node)))
+        .add_service(InterceptedService::new(pd, Demand(CertificateRole::Node)))
+        .add_service(InterceptedService::new(founding, Demand(CertificateRole::Node)))
+        .add_service(InterceptedService::new(admin, Demand(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(backup, Demand(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(public, Demand(CertificateRole::Client)))
         .add_service(health_service)
         .add_service(reflection)
-        .serve_with_incoming_shutdown(listener.into_stream(), async move {
+        .serve_with_incoming_shutdown(admitted(listener, tls), async move {
             stopping.wait_for(|stop| *stop).map(|_| ()).await
         })
         .await?;

@@ -1,9 +1,6 @@
 //! The answering side: each service hands its calls to the node.
 
-use std::{
-    pin::Pin,
-    sync::{Arc, OnceLock},
-};
+use std::{pin::Pin, sync::Arc};
 
 use futures::{Stream, StreamExt};
 use kv::{Pd as _, PdError};
@@ -12,21 +9,22 @@ use proto::{
     KeyRange,
     wire::{
         AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, ClusterStatusRequest,
-        ClusterStatusResponse, FindRegionRequest, FindRegionResponse, FindTableRequest, FindTableResponse,
+        ClusterStatusResponse, Done, FindRegionRequest, FindRegionResponse, FindTableRequest, FindTableResponse,
         GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse,
         OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse, ProbeRequest,
-        ProbeResponse, RaftFrame, RaftStreamClosed, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest,
-        SchedulersResponse, SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse,
-        VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
+        ProbeResponse, RaftFrame, RaftStreamClosed, ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse,
+        SchedulersRequest, SchedulersResponse, SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest,
+        StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
-use sql::Gateway;
+use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
     snapshots,
     stubs::{admin_server::Admin, founding_server::Founding, kv_server::Kv, pd_server::Pd, raft_server::Raft},
 };
+use crate::pgwire::SqlDoor;
 
 /// Regions of one answer at most; who wants more asks again from where it ended.
 const REGIONS_PAGE: u32 = 1000;
@@ -36,11 +34,11 @@ const REGIONS_PAGE: u32 = 1000;
 pub struct Services {
     /// Answers.
     pub node: Arc<Node>,
-    /// Knows tables, once it is set.
-    pub gateway: Arc<OnceLock<Arc<Gateway>>>,
+    /// Has the gateway, once SQL is served.
+    pub door: Arc<SqlDoor>,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Answer<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl Kv for Services {
@@ -100,12 +98,29 @@ impl Founding for Services {
 }
 
 impl Services {
+    pub(super) fn gateway(&self) -> Result<&Arc<Gateway>, Status> {
+        self.door.gateway.get().ok_or_else(|| Status::unavailable("this node does not serve SQL yet"))
+    }
+
     fn pd(&self) -> Result<node::PdClient, Status> {
         match self.node.store() {
             Some(_) => Ok(self.node.pd_client()),
             None => Err(Status::unavailable("this node has not found its cluster yet; its log says what it waits for")),
         }
     }
+}
+
+/// UNAVAILABLE where another attempt may succeed: lost connections, conflicts, nodes that start or stop.
+pub(super) fn sql_status(error: SqlError) -> Status {
+    let passes = ["08", "40", "57", "58"].iter().any(|class| error.sqlstate.0.starts_with(class))
+        || error.sqlstate == SqlState::LOCK_NOT_AVAILABLE;
+    let message =
+        error.detail.iter().chain(&error.hint).fold(error.message.clone(), |text, more| format!("{text}\n{more}"));
+    if passes { Status::unavailable(message) } else { Status::failed_precondition(message) }
+}
+
+pub(super) fn done(result: SqlResult<()>) -> Answer<Done> {
+    result.map(|()| Response::new(Done {})).map_err(sql_status)
 }
 
 fn status(error: PdError) -> Status {
@@ -119,7 +134,7 @@ fn status(error: PdError) -> Status {
 impl Admin for Services {
     async fn cluster_status(&self, _: Request<ClusterStatusRequest>) -> Answer<ClusterStatusResponse> {
         let said = self.pd()?.cluster_status().await.map_err(status)?;
-        Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway.get().is_some(), ..said }))
+        Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway().is_ok(), ..said }))
     }
     async fn list_stores(&self, _: Request<GetStoresRequest>) -> Answer<GetStoresResponse> {
         Ok(Response::new(GetStoresResponse { stores: self.pd()?.stores().await.map_err(status)? }))
@@ -147,15 +162,28 @@ impl Admin for Services {
         Ok(Response::new(self.pd()?.change_store(request.into_inner()).await.map_err(status)?))
     }
     async fn find_table(&self, request: Request<FindTableRequest>) -> Answer<FindTableResponse> {
-        let not_yet = || Status::unavailable("this node does not serve SQL yet");
-        let gateway = self.gateway.get().ok_or_else(not_yet)?;
-        let found = gateway.table_range(&request.into_inner().name);
+        let found = self.gateway()?.table_range(&request.into_inner().name);
         let range = found.map_err(|error| Status::not_found(error.message.clone()))?;
         Ok(Response::new(FindTableResponse { range: Some((&range).into()) }))
     }
     async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> Answer<VerifyRegionResponse> {
         self.pd()?;
         Ok(Response::new(self.node.verifier().verify(&request.into_inner()).await.map_err(status)?))
+    }
+    async fn set_password(&self, request: Request<SetPasswordRequest>) -> Answer<Done> {
+        let SetPasswordRequest { role, verifier } = request.into_inner();
+        // A verifier has no quote in it.
+        verifier.parse::<Verifier>().map_err(Status::invalid_argument)?;
+        let statement = format!("ALTER ROLE {} LOGIN VALID UNTIL 'infinity' PASSWORD '{verifier}'", quoted(&role));
+        done(self.gateway()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))
+    }
+    async fn reset_login_rules(&self, _: Request<ResetLoginRulesRequest>) -> Answer<Done> {
+        done(
+            self.gateway()?
+                .administer("ALTER SYSTEM RESET hba")
+                .await
+                .inspect(|()| tracing::info!("ctl has reset the login rules")),
+        )
     }
     async fn schedulers(&self, request: Request<SchedulersRequest>) -> Answer<SchedulersResponse> {
         Ok(Response::new(self.pd()?.schedulers(request.into_inner()).await.map_err(status)?))

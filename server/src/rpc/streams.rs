@@ -25,8 +25,14 @@ use parking_lot::Mutex;
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
 use raftstore::snapshot::Outgoing;
 use tokio::sync::mpsc;
+use tonic::Status;
 
-use super::{MESSAGE_BYTES_MAX, channels::Channels, snapshots, stubs::raft_client::RaftClient};
+use super::{
+    MESSAGE_BYTES_MAX,
+    channels::{Channels, is_tls_fault, reason},
+    snapshots,
+    stubs::raft_client::RaftClient,
+};
 use crate::clock::{SystemClock, Tasks};
 
 /// Frames that may wait for a stream: a second's worth of traffic under load. What waits longer than that helps nobody.
@@ -37,6 +43,9 @@ const FRAME_BYTES: usize = 1 << 20;
 
 /// Between attempts to open a stream. Short, because an election may wait for it.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
+
+/// A stream that has lasted so long has reached its peer: neither a failed connection nor a silent host takes longer.
+const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
 /// Streams to other nodes, opened with the first frame for an address.
 pub struct RaftStreams {
@@ -96,23 +105,37 @@ struct PeerStream {
 impl PeerStream {
     /// Until the sender is dropped.
     async fn run(self) {
-        let mut said = String::new();
+        // Since the peer was last reached: whether the log has blamed TLS.
+        let (address, mut logged) = (&*self.address, None);
         while !self.waiting.lock().is_closed() {
-            let (Ok(reason) | Err(reason)) = self.connect_and_send().await;
-            if reason != said {
-                tracing::info!(address = %self.address, reason, "raft stream ended, reconnecting");
-                said = reason;
+            let mut stream = std::pin::pin!(self.connect_and_send());
+            let end = match tokio::time::timeout(ESTABLISHED_AFTER, &mut stream).await {
+                Ok(end) => end,
+                Err(_) => {
+                    if logged.take().is_some() {
+                        tracing::info!(address, "a peer is back");
+                    }
+                    stream.await
+                }
+            };
+            match (logged, is_tls_fault(&end)) {
+                (None | Some(false), true) => tracing::warn!(address, reason = reason(&end), "TLS with a peer fails"),
+                (None, false) => tracing::info!(address, reason = reason(&end), "a peer is away"),
+                _ => {}
             }
+            logged = logged.max(Some(is_tls_fault(&end)));
             SystemClock.sleep(RECONNECT_AFTER).await;
         }
     }
 
-    async fn connect_and_send(&self) -> Result<String, String> {
-        let channel = self.channels.to(&self.address).map_err(|e| e.to_string())?;
+    /// Sends until the stream ends, and returns why it did.
+    async fn connect_and_send(&self) -> Status {
+        let Ok(channel) = self.channels.to(&self.address) else {
+            return Status::invalid_argument("the address is not HOST:PORT");
+        };
         let frames = Frames { introduced: false, waiting: self.waiting.clone() };
         let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let closed = client.stream(frames).await.map_err(|status| status.to_string())?;
-        Ok(closed.into_inner().reason)
+        client.stream(frames).await.map_or_else(|status| status, |closed| Status::aborted(closed.into_inner().reason))
     }
 }
 

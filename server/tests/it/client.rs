@@ -17,7 +17,13 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Settings with bounds that no test meets by accident.
 pub fn patient() -> DoorConfig {
-    DoorConfig { max_connections: 50, startup_deadline: PATIENCE, tls: None }
+    DoorConfig {
+        max_connections: 50,
+        startup_deadline: PATIENCE,
+        tls: None,
+        tls_required: false,
+        message_bytes: 512 << 20,
+    }
 }
 
 /// An open SQL port.
@@ -47,6 +53,7 @@ impl Port {
     async fn open_on(node: GatewayConfig, config: DoorConfig) -> Port {
         let gateway = Gateway::new(node.clone());
         gateway.start().await.expect("the catalog is made");
+        gateway.trust_until_password();
         let door = SqlDoor::new(config);
         door.gateway.set(gateway).map_err(drop).expect("set once");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -131,3 +131,46 @@ async fn nothing_is_done_for_who_does_not_answer() {
         assert_eq!(messages.last().expect("a reason").sqlstate(), "08P01", "{said:?}");
     }
 }
+
+/// Begins an exchange as `ann`, with the same first message each time. Returns the server's challenge.
+async fn challenged(port: &Port, first: &[u8]) -> (Client, Vec<u8>) {
+    let mut client = port.socket().await;
+    client.startup(&[("user", "ann"), ("database", "postgres")]).await;
+    client.until('R').await;
+    client.send(&frame(b'p', &[b"SCRAM-SHA-256\0", &(first.len() as u32).to_be_bytes()[..], first].concat())).await;
+    let challenge = client.until('R').await.remove(0).body.split_off(4);
+    (client, challenge)
+}
+
+#[tokio::test]
+async fn a_replayed_or_truncated_proof_gets_no_session() {
+    use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
+    let port = Port::open().await;
+    with_passwords(&port).await;
+    let mut scram = ScramSha256::new(b"pencil", ChannelBinding::unsupported());
+    let first = scram.message().to_vec();
+    let (mut honest, challenge) = challenged(&port, &first).await;
+    scram.update(&challenge).expect("a challenge");
+    let proof = scram.message();
+    honest.send(&frame(b'p', proof)).await;
+    honest.until_ready().await;
+    for length in [proof.len(), proof.len() - 4, proof.len() / 2, 1] {
+        let (mut other, _) = challenged(&port, &first).await;
+        other.send(&frame(b'p', &proof[..length])).await;
+        assert_eq!(kinds(&other.until_closed().await), "E", "{length} bytes");
+    }
+    honest.run("SELECT 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn roles_and_databases_have_connection_limits() {
+    let port = Port::open().await;
+    let mut session = port.session().await;
+    let log_in = || psql(&port, "bob", "", "sslmode=disable");
+    say(&mut session, &["CREATE ROLE bob LOGIN CONNECTION LIMIT 0"]).await;
+    assert!(log_in().unwrap_err().ends_with("too many connections for role \"bob\""));
+    say(&mut session, &["ALTER ROLE bob CONNECTION LIMIT -1", "ALTER DATABASE postgres CONNECTION LIMIT 1"]).await;
+    assert!(log_in().unwrap_err().ends_with("too many connections for database \"postgres\""));
+    say(&mut port.session().await, &["ALTER DATABASE postgres CONNECTION LIMIT -1"]).await;
+    assert_eq!(log_in(), Ok("bob".to_owned()));
+}

@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use server::pgwire::{
-    DoorConfig,
-    tls::{Tls, TlsSettings},
+use server::{
+    pgwire::DoorConfig,
+    tls::{Tls, TlsFiles},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{
@@ -41,8 +41,8 @@ impl Secured {
         let dir = tempfile::tempdir().expect("a folder");
         let certificate = certify(dir.path());
         let (file, key) = (dir.path().join("server.crt"), dir.path().join("server.key"));
-        let tls = Tls::open(TlsSettings { certificate: file, key, required }).expect("good files");
-        let port = Port::open_with(DoorConfig { tls: Some(Arc::new(tls)), ..patient() }).await;
+        let tls = Tls::open(TlsFiles { certificate: file, key, ca: None }).expect("good files");
+        let port = Port::open_with(DoorConfig { tls: Some(tls), tls_required: required, ..patient() }).await;
         Secured { port, dir, certificate }
     }
 

@@ -29,6 +29,8 @@ pub enum DatabaseStatement {
         collation: Option<String>,
         /// IS_TEMPLATE.
         is_template: bool,
+        /// CONNECTION LIMIT.
+        connection_limit: Option<i32>,
     },
     /// DROP.
     Drop {
@@ -46,12 +48,14 @@ pub enum DatabaseStatement {
         /// The new one.
         to: String,
     },
-    /// What changes nothing here: a connection limit, a comment.
+    /// ALTER with options, or a comment, which is not kept.
     Other {
         /// Its name.
         name: String,
         /// What CommandComplete says.
         tag: &'static str,
+        /// CONNECTION LIMIT.
+        connection_limit: Option<i32>,
     },
 }
 
@@ -93,11 +97,15 @@ impl DatabaseStatement {
                 let said = |name: &str| alter.options.iter().flatten().any(|node| is_named(node, name));
                 match ["is_template", "allow_connections", "tablespace"].into_iter().find(|name| said(name)) {
                     Some(name) => return Err(not_yet(&format!("ALTER DATABASE with {name}"))),
-                    None => DatabaseStatement::Other { name: text(&alter.dbname), tag: "ALTER DATABASE" },
+                    None => DatabaseStatement::Other {
+                        name: text(&alter.dbname),
+                        tag: "ALTER DATABASE",
+                        connection_limit: connection_limit(&alter.options)?,
+                    },
                 }
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
-                DatabaseStatement::Other { name: word(&comment.object), tag: "COMMENT" }
+                DatabaseStatement::Other { name: word(&comment.object), tag: "COMMENT", connection_limit: None }
             }
             _ => return Ok(None),
         }))
@@ -123,7 +131,30 @@ impl DatabaseStatement {
                 }
             }
         }
-        Ok(DatabaseStatement::Create { name, owner, template, encoding, collation, is_template })
+        Ok(DatabaseStatement::Create {
+            name,
+            owner,
+            template,
+            encoding,
+            collation,
+            is_template,
+            connection_limit: connection_limit(options)?,
+        })
+    }
+}
+
+/// CONNECTION LIMIT, if it is said; −1 for no limit. 22023 below that.
+fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
+    let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
+        return Ok(None);
+    };
+    match said.arg {
+        None => Ok(Some(-1)),
+        Some(Node::Integer(limit @ -1..)) => Ok(Some(limit)),
+        Some(Node::Integer(limit)) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}")))
+        }
+        Some(_) => Err(Error::new(SqlState::SYNTAX_ERROR, "connection_limit requires an integer value")),
     }
 }
 
@@ -142,6 +173,7 @@ mod tests {
         let said = |text: &str| Some(text.to_owned());
         let (template, encoding, collation) = (said("template0"), said("UTF8"), said("C"));
         let expected = DatabaseStatement::Create {
+            connection_limit: None,
             name: "My".into(),
             owner: said("ann"),
             template,

@@ -318,12 +318,14 @@ impl rupg_func::Session for Here<'_> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
     }
     fn interrupted(&self) -> Result<()> {
+        crate::interrupt::reserve(0)?;
         self.host.interrupted()
     }
     fn strong_random(&self, buffer: &mut [u8]) {
         getrandom::fill(buffer).expect("the system gives random bytes");
     }
     fn catalog(&self) -> Option<&Catalog> {
+        crate::interrupt::poll();
         self.names().map(|names| &**names.catalog())
     }
     fn input_checks(&self, oid: u32, value: &Value) -> Result<Option<Error>> {

@@ -50,6 +50,7 @@ pub mod fifteen;
 mod here;
 pub mod host;
 pub mod inner;
+pub mod interrupt;
 pub mod io;
 mod json_rows;
 mod json_subscripts;

@@ -14,9 +14,9 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::Value;
 
 use crate::{
-    Host, Names, SqlState, extensions, fifteen,
+    Host, Names, SqlState, extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
-    json_subscripts, standard,
+    json_subscripts, standard, walk,
 };
 
 /// Oids of ours are PostgreSQL's plus this, which no object of a user reaches.
@@ -45,6 +45,10 @@ enum Run {
     Typed(fn(&[u32], &[Value]) -> Result<Value>),
     /// Rows of JSON.
     JsonRows(Form),
+    /// Unchanged, once there is room for a value of so many bytes.
+    Sized(fn(&[Value]) -> Option<i64>),
+    /// `generate_series` of integers, once there is room for all its rows.
+    Series,
 }
 
 /// `current_setting(text)` and `current_setting(text, boolean)`.
@@ -53,7 +57,14 @@ const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
-const FUNCTIONS: [(u32, Run); 33] = [
+const FUNCTIONS: [(u32, Run); 40] = [
+    (1622, Run::Sized(repeated_bytes)),
+    (873, Run::Sized(|arguments| arguments.get(1)?.as_i64())),
+    (874, Run::Sized(|arguments| arguments.get(1)?.as_i64())),
+    (1066, Run::Series),
+    (1067, Run::Series),
+    (1068, Run::Series),
+    (1069, Run::Series),
     (1633, Run::Caseless),
     (1634, Run::Caseless),
     (1660, Run::Caseless),
@@ -101,6 +112,22 @@ const FUNCTIONS: [(u32, Run); 33] = [
         }),
     ),
 ];
+
+/// The engine holds a large value so many times before it can be interrupted.
+const COPIES: usize = 3;
+
+fn repeated_bytes(arguments: &[Value]) -> Option<i64> {
+    let [Value::Text(text), count] = arguments else { return None };
+    count.as_i64()?.checked_mul(text.len() as i64)
+}
+
+fn series(oid: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
+    let [first, last, step] = [0, 1, 2].map(|at| arguments.get(at).and_then(Value::as_i64).map_or(1, i128::from));
+    let rows = (last - first).checked_div(step).unwrap_or(0).clamp(0, u32::MAX.into()) as usize;
+    interrupt::reserve(rows * (size_of::<Vec<Value>>() + size_of::<Value>()) * COPIES)?;
+    let kernel = rupg_func::set_kernel(oid).ok_or_else(|| Error::internal("the engine has no generate_series"))?;
+    Ok(kernel(call, arguments)?.into_iter().flatten().collect())
+}
 
 /// What runs in place of PostgreSQL's function with this oid.
 fn replacement(function: u32) -> Option<Run> {
@@ -187,10 +214,11 @@ pub(crate) fn register() {
         {
             if let Some(row) = builtin::proc_by_oid(oid) {
                 // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
-                let (name, namespace) = match rupg_func::kernel(oid) {
-                    Some(_) => ("", row.namespace),
-                    None => (row.name, NAMESPACE),
-                };
+                let (name, namespace) =
+                    match rupg_func::kernel(oid).is_some() || matches!(replacement(oid), Some(Run::Series)) {
+                        true => ("", row.namespace),
+                        false => (row.name, NAMESPACE),
+                    };
                 builtin::add_system_proc(ProcRow { oid: oid + OFFSET, lang: HANDED_OUT, name, namespace, ..*row });
             }
         }
@@ -202,6 +230,9 @@ pub(crate) fn register() {
 /// Has a query call them.
 pub(crate) fn put_in(query: &mut Query) {
     json_rows::put_in(query);
+    // Under a LIMIT the engine's own series may stop early, which a function that is handed out cannot.
+    let mut has_limit = false;
+    walk::visit(query, &mut |query| has_limit |= query.limit.is_some());
     query.each_expr_mut(0, &mut |expr, _| {
         fifteen::keep_nan(expr);
         expr.each_mut(0, &mut |expr, _| {
@@ -209,7 +240,7 @@ pub(crate) fn put_in(query: &mut Query) {
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
             if let ExprKind::Func(call) = &mut expr.kind
                 && (call.oid != UNNEST || gives_rows)
-                && (replacement(call.oid).is_some()
+                && (replacement(call.oid).is_some_and(|run| !(has_limit && matches!(run, Run::Series)))
                     || (call.oid < OFFSET && builtin::proc_by_oid(call.oid).is_some_and(asks_session)))
             {
                 call.oid += OFFSET;
@@ -249,6 +280,14 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Set(run)) => return Ok(run(arguments)),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Run::Series) => return series(oid, call, arguments),
+        Some(Run::Sized(bytes)) => {
+            // From 1 GiB on the function has an error of its own.
+            interrupt::reserve(
+                bytes(arguments).filter(|bytes| (0..1 << 30).contains(bytes)).unwrap_or(0) as usize * COPIES,
+            )?;
+            newer()?
+        }
         Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
         // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
@@ -271,9 +310,14 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
             _ => Ok(Value::Null),
         },
         Run::Session(run) => run(arguments, around),
-        Run::Set(_) | Run::Fifteen(_) | Run::Amended(_) | Run::Caseless | Run::Typed(_) | Run::JsonRows(_) => {
-            Err(Error::internal("a function that runs elsewhere"))
-        }
+        Run::Set(_)
+        | Run::Fifteen(_)
+        | Run::Amended(_)
+        | Run::Caseless
+        | Run::Sized(_)
+        | Run::Series
+        | Run::Typed(_)
+        | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
 }
 

@@ -123,6 +123,8 @@ pub enum RoleStatement {
         /// The command tag.
         tag: &'static str,
     },
+    /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
+    LoginRules(Option<String>),
     /// DROP ROLE.
     Drop {
         /// The roles, in the order of the text.
@@ -138,7 +140,7 @@ impl RoleStatement {
         let mut lexer = Lexer::new(text);
         let mut next = || lexer.next_token().map_or(0, |token| token.kind);
         match (next(), next()) {
-            (token::GRANT | token::REVOKE, _) | (token::ALTER, token::DATABASE) => true,
+            (token::GRANT | token::REVOKE, _) | (token::ALTER, token::DATABASE | token::SYSTEM_P) => true,
             (first, second) => matches!(first, token::CREATE | token::ALTER | token::DROP) && is_role(second),
         }
     }
@@ -190,6 +192,10 @@ impl RoleStatement {
                     (alter.role.as_deref().map(role_name), alter.database.as_deref().map(str::to_owned));
                 RoleStatement::Set { role, database, assignment: Assignment::of(set)?, tag: "ALTER ROLE" }
             }
+            Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::of).transpose()? {
+                Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
+                _ => return Err(missing("ALTER SYSTEM for another setting than hba")),
+            },
             Node::AlterDatabaseSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };
                 let database = Some(said(&alter.dbname));

@@ -29,7 +29,7 @@ pub enum Garbage {
 }
 
 impl Garbage {
-    fn keys(self) -> KeyRange {
+    pub(crate) fn keys(self) -> KeyRange {
         match self {
             Garbage::Storage(storage_id) => table_range(SQL_KEYSPACE, storage_id),
             Garbage::Index(storage_id, index) => index_range(SQL_KEYSPACE, storage_id, index),
@@ -48,7 +48,7 @@ impl Garbage {
     }
 
     /// Whether a table of the catalog has it all the same: then a note about it means nothing.
-    fn is_published(self, catalog: &CatalogSnapshot) -> bool {
+    pub(crate) fn is_published(self, catalog: &CatalogSnapshot) -> bool {
         catalog.tables().any(|table| match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
             Garbage::Index(storage_id, index) => {

@@ -40,6 +40,7 @@ const LEASE_WAIT: Duration = Duration::from_secs(10);
 struct Lease {
     end: Timestamp,
     local_end: Instant,
+    renewed: Instant,
 }
 
 /// Leases that ran out before they were renewed.
@@ -77,7 +78,7 @@ impl LeasedCatalog {
         plant: Plant,
     ) -> SqlResult<Self> {
         let catalog = LeasedCatalog {
-            lease: ArcSwap::from_pointee(Lease { end: Timestamp::ZERO, local_end: clock.now() }),
+            lease: ArcSwap::from_pointee(Lease { end: Timestamp::ZERO, local_end: clock.now(), renewed: clock.now() }),
             client,
             pd,
             clock,
@@ -179,6 +180,11 @@ impl LeasedCatalog {
     pub fn holds(&self) -> bool {
         self.clock.now() < self.lease.load().local_end
     }
+    /// The time since the last renewal.
+    pub fn age(&self) -> Duration {
+        self.clock.now().since(self.lease.load().renewed)
+    }
+
     /// How many leases have run out before they were renewed: what sessions hold beyond their transactions ended with each.
     pub fn lapses(&self) -> u64 {
         self.lapsed.lock().count
@@ -242,7 +248,7 @@ impl LeasedCatalog {
                 other => other.map(|_| ()),
             };
             if let Err(error) = renewed {
-                tracing::warn!(gateway = self.gateway, %error, "the catalog lease was not renewed");
+                tracing::debug!(gateway = self.gateway, %error, "the catalog lease was not renewed");
                 self.clock.sleep(RETRY_PAUSE).await;
             }
         }
@@ -262,7 +268,11 @@ impl LeasedCatalog {
         }
         // PD's time may have stepped forward between the two.
         let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
-        self.lease.store(Arc::new(Lease { end, local_end: asked + (length - length / DRIFT_DIVISOR) }));
+        self.lease.store(Arc::new(Lease {
+            end,
+            local_end: asked + (length - length / DRIFT_DIVISOR),
+            renewed: self.clock.now(),
+        }));
         Ok(published)
     }
 

@@ -4,9 +4,9 @@
 //! unique, and somebody can still log in. They are no objects as views are: `pg` makes those of their statements wherever names are looked
 //! up, and a role's would hold its password.
 //!
-//! The record also has memberships and the default settings of sessions. Privileges are kept with their objects ([`super::protection`]).
+//! The record also has memberships, login rules, and the default settings of sessions. Privileges are kept with their objects ([`super::protection`]).
 
-use std::{fmt, sync::LazyLock};
+use std::{collections::BTreeMap, fmt, sync::LazyLock};
 
 use bytes::Bytes;
 use prost::Message;
@@ -30,7 +30,8 @@ pub const WRITE_ALL_DATA: u32 = 6182;
 pub const READ_ALL_STATS: u32 = 3375;
 /// `pg_signal_backend`.
 pub const SIGNAL_BACKEND: u32 = 4200;
-const MONITOR: u32 = 3373;
+/// `pg_monitor`.
+pub const MONITOR: u32 = 3373;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
 
@@ -151,6 +152,10 @@ pub struct Roles {
     pub memberships: Vec<Membership>,
     /// ALTER ROLE … SET and ALTER DATABASE … SET.
     pub defaults: Vec<SettingDefault>,
+    /// The text of the login rules; `None`: the default rules.
+    pub login_rules: Option<String>,
+    /// Sessions at most on each node, by database id.
+    pub database_limits: BTreeMap<u32, i32>,
 }
 
 impl Default for Roles {
@@ -176,6 +181,8 @@ impl Default for Roles {
             all: vec![postgres],
             memberships: Vec::new(),
             defaults: Vec::new(),
+            login_rules: None,
+            database_limits: BTreeMap::new(),
         }
     }
 }
@@ -255,15 +262,19 @@ impl Roles {
         found.sort_by_key(|known| (known.role, known.database));
         found
     }
-    /// Whether clients are asked for passwords: from the first one on that a role has.
-    pub fn ask_for_passwords(&self) -> bool {
+    /// The connection limit of a database; −1 for no limit.
+    pub fn database_limit(&self, database: u32) -> i32 {
+        self.database_limits.get(&database).copied().unwrap_or(-1)
+    }
+    /// Some role has a password.
+    pub fn has_passwords(&self) -> bool {
         self.all.iter().any(|role| role.verifier.is_some())
     }
     /// Whether a superuser can log in today and any other day.
     pub fn let_somebody_in(&self) -> bool {
         let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
         let can = |role: &Role| role.verifier.is_some() && role.can_login && role.superuser && lasts(role);
-        !self.ask_for_passwords() || self.all.iter().any(can)
+        !self.has_passwords() || self.all.iter().any(can)
     }
 }
 
@@ -282,6 +293,10 @@ struct RolesRecord {
     memberships: Vec<Membership>,
     #[prost(message, repeated, tag = "6")]
     defaults: Vec<SettingDefault>,
+    #[prost(string, optional, tag = "7")]
+    login_rules: Option<String>,
+    #[prost(btree_map = "uint32, sint32", tag = "8")]
+    database_limits: BTreeMap<u32, i32>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -292,14 +307,15 @@ impl fmt::Debug for RolesRecord {
 
 /// All roles as bytes.
 pub fn encode(roles: &Roles) -> Bytes {
-    let Roles { version, secret, last_oid, all, memberships, defaults } = roles.clone();
-    versioned(&RolesRecord { version, secret, last_oid, all, memberships, defaults })
+    let Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } = roles.clone();
+    versioned(&RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
 }
 
 /// The reverse; XX001 for bytes that are no roles of this version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
-    let RolesRecord { version, secret, last_oid, all, memberships, defaults } = record_of(bytes)?;
-    Ok(Roles { version, secret, last_oid, all, memberships, defaults })
+    let RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } =
+        record_of(bytes)?;
+    Ok(Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
 }
 
 #[cfg(test)]
@@ -319,9 +335,9 @@ mod tests {
     #[test]
     fn a_password_that_ends_lets_nobody_in_for_good() {
         let mut roles = Roles::default();
-        assert!(roles.let_somebody_in() && !roles.ask_for_passwords());
+        assert!(roles.let_somebody_in() && !roles.has_passwords());
         roles.all[0].verifier = Some(String::new());
-        assert!(roles.let_somebody_in() && roles.ask_for_passwords());
+        assert!(roles.let_somebody_in() && roles.has_passwords());
         roles.all[0].valid_until_us = Some(i64::MAX);
         assert!(roles.let_somebody_in());
         roles.all[0].valid_until_us = Some(0);

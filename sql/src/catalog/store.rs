@@ -3,7 +3,7 @@
 //! ```text
 //!   table 1  descriptors   table id u32              → descriptor (record.rs)
 //!   table 2  names         schema text ‖ name text   → table id u32         unique: written with kv's insert
-//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id
+//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup
 //!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
 //!   table 5  sequences     sequence id u32           → descriptor (record.rs)
 //!   table 6  values        value id u32              → called u8 ‖ last i64  changed in transactions of their own
@@ -14,6 +14,7 @@
 //!   table 11 objects       object id u32             → descriptor (object.rs)   views, types, functions …
 //!   table 12 roles         0                         → all of them (role.rs)
 //!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
+//!   table 14 backup holds  id u64                    → the last renewal         see `crate::backup::hold`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
@@ -41,19 +42,26 @@ use crate::{
     types::{Datum, PgType},
 };
 
-const DESCRIPTORS: u32 = 1;
+pub(crate) const DESCRIPTORS: u32 = 1;
 const NAMES: u32 = 2;
 const COUNTERS: u32 = 3;
 pub(super) const GARBAGE: u32 = 4;
-const SEQUENCES: u32 = 5;
+pub(crate) const SEQUENCES: u32 = 5;
 const SEQUENCE_VALUES: u32 = 6;
 pub(super) const DROPPED_INDEXES: u32 = 7;
-const OBJECTS: u32 = 11;
+pub(crate) const OBJECTS: u32 = 11;
 const ROLES: u32 = 12;
 const PROTECTIONS: u32 = 13;
+pub(crate) const BACKUP_HOLDS: u32 = 14;
+/// The system tables that a backup has. The others are about sessions and gateways of one cluster.
+pub(crate) const BACKED_UP: [u32; 8] =
+    [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
-const CATALOG_VERSION: u32 = 0;
-const NEXT_ID: u32 = 1;
+pub(crate) const CATALOG_VERSION: u32 = 0;
+pub(crate) const NEXT_ID: u32 = 1;
+pub(crate) const RESTORED: u32 = 2;
+/// The value of [`NEXT_ID`] during a restore.
+pub(crate) const RESTORING: u64 = u64::MAX;
 
 /// The one row of [`ROLES`].
 const ALL_ROLES: u32 = 0;
@@ -61,13 +69,13 @@ const ALL_ROLES: u32 = 0;
 /// How often a transaction on a counter is tried: each conflict means that another one got through.
 const COUNTER_ATTEMPTS: usize = 200;
 
-pub(super) fn id_key(table: u32, id: u32) -> Bytes {
+pub(crate) fn id_key(table: u32, id: u32) -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, table, 0)[..]);
     key.put_u32(id);
     key.freeze()
 }
 
-fn name_key(schema: &str, name: &str) -> Bytes {
+pub(crate) fn name_key(schema: &str, name: &str) -> Bytes {
     let mut out = BytesMut::from(&index_prefix(SQL_KEYSPACE, NAMES, 0)[..]);
     for part in [schema, name] {
         key::encode(&Datum::text(part), KeyColumn::primary(PgType::Text), &mut out);
@@ -75,26 +83,26 @@ fn name_key(schema: &str, name: &str) -> Bytes {
     out.freeze()
 }
 
-pub(super) fn corrupt(what: &str) -> SqlError {
+pub(crate) fn corrupt(what: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
 }
 
-pub(super) fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
+pub(crate) fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| corrupt(what))
 }
 
-async fn counter(txn: &Txn, id: u32) -> SqlResult<Option<u64>> {
+pub(crate) async fn counter(txn: &Txn, id: u32) -> SqlResult<Option<u64>> {
     match txn.get(&id_key(COUNTERS, id)).await? {
         Some(bytes) => Ok(Some(u64::from_be_bytes(number(&bytes, "a counter")?))),
         None => Ok(None),
     }
 }
 
-fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
+pub(crate) fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
     Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
 }
 
-pub(super) async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
+pub(crate) async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
     txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
 }
 
@@ -122,9 +130,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
 pub async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
-        let next = counter(&txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))?;
-        let first = u32::try_from(next).map_err(|_| corrupt("table ids are used up"))?;
-        set_counter(&txn, NEXT_ID, next + u64::from(count))?;
+        let first = next_id(&txn).await?;
+        set_counter(&txn, NEXT_ID, u64::from(first) + u64::from(count))?;
         match commit(&txn).await {
             Ok(_) => return Ok(first),
             Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
@@ -132,6 +139,18 @@ pub async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
         }
     }
     Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
+}
+
+/// The id that the next object gets. 55000 during a restore.
+pub(crate) async fn next_id(txn: &Txn) -> SqlResult<u32> {
+    match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
+        RESTORING => Err(SqlError::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "a restore into this cluster has not finished",
+        )
+        .with_hint("Wait for flaredb restore, or run it again.")),
+        next => u32::try_from(next).map_err(|_| corrupt("table ids are used up")),
+    }
 }
 
 /// The catalog as the transaction sees it.

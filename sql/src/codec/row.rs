@@ -160,7 +160,7 @@ impl<'a> Fields<'a> {
             FIXED_64 => Payload::Fixed64(self.value[self.take(8)?].try_into().expect("eight bytes")),
             FIXED_32 => Payload::Fixed32(self.value[self.take(4)?].try_into().expect("four bytes")),
             LENGTH => {
-                let len = usize::try_from(self.varint()?).map_err(|_| corrupt("a length is too big"))?;
+                let len = self.length()?;
                 Payload::Bytes(self.value.slice(self.take(len)?))
             }
             other => return Err(corrupt(&format!("it has a field of kind {other}"))),
@@ -168,7 +168,15 @@ impl<'a> Fields<'a> {
     }
     /// Steps over the field.
     pub fn skip(&mut self, header: &Header) -> SqlResult<()> {
-        self.payload(header).map(|_| ())
+        if header.kind != LENGTH {
+            return self.payload(header).map(drop);
+        }
+        let len = self.length()?;
+        self.take(len).map(drop)
+    }
+
+    fn length(&mut self) -> SqlResult<usize> {
+        usize::try_from(self.varint()?).map_err(|_| corrupt("a length is too big"))
     }
     /// The field as an opaque value.
     pub fn opaque(&mut self, header: &Header) -> SqlResult<Datum> {

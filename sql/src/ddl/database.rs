@@ -41,7 +41,7 @@ pub async fn run(
     all: &CatalogSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
-        DatabaseStatement::Create { name, owner, template, encoding, collation, is_template } => {
+        DatabaseStatement::Create { name, owner, template, encoding, collation, is_template, connection_limit } => {
             let owner = role::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
@@ -69,6 +69,7 @@ pub async fn run(
                 &Securable::database(&resolve(&pending.catalog, name)?),
                 Protection { owner, ..Protection::default() },
             );
+            limit_connections(pending, id, *connection_limit);
             let other = collation.as_ref().filter(|name| !BYTEWISE.contains(&name.to_lowercase().as_str()));
             Ok(other.map(ordered_by_bytes).into_iter().collect())
         }
@@ -94,8 +95,19 @@ pub async fn run(
             }
             Err(error) => Err(error),
         },
-        DatabaseStatement::Other { name, .. } => resolve(&pending.catalog, name).map(|_| Vec::new()),
+        DatabaseStatement::Other { name, connection_limit, .. } => {
+            limit_connections(pending, resolve(&pending.catalog, name)?.id, *connection_limit);
+            Ok(Vec::new())
+        }
     }
+}
+
+fn limit_connections(pending: &mut Pending, database: u32, limit: Option<i32>) {
+    let mut roles = Roles::clone(pending.catalog.roles());
+    let Some(limit) = limit.filter(|limit| *limit != roles.database_limit(database)) else { return };
+    roles.database_limits.insert(database, limit);
+    roles.database_limits.retain(|_, limit| *limit >= 0);
+    pending.put_roles(roles);
 }
 
 /// 0A000 for one that has something: its tables would have to be copied.
@@ -146,6 +158,7 @@ fn drop(pending: &mut Pending, all: &CatalogSnapshot, database: u32) {
     let objects = own.objects().filter(|object| object.kind != ObjectKind::Database);
     changes.dropped_objects.extend(objects.map(|object| object.id));
     pending.drop_object(database);
+    limit_connections(pending, database, Some(-1));
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.defaults.extract_if(.., |default| default.database == Some(database)).count() > 0 {
         pending.put_roles(roles);

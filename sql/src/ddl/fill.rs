@@ -1,7 +1,7 @@
 //! Filling an index with the entries of the rows that are there.
 //!
 //! ```text
-//!   nobody writes      rows at one timestamp ─► entries, so many as fit into memory ─► sorted ─► versions at that timestamp
+//!   nobody writes      rows at one timestamp ─► entries, so many as fit into memory ─► sorted ─► ingested
 //!                      while some are written, the next are read. No transaction: nobody knows the index before its table's new
 //!                      descriptor is committed, and without that the entries are garbage
 //!   others write       batches of rows, each in a transaction of its own: it and who changes one of its rows meanwhile write under the
@@ -39,26 +39,27 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a batch.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees. They are written at the
+/// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees. They are visible at the
 /// timestamp that this returns. 23505 when a value is several rows'.
 pub async fn load((gateway, reader): (&Gateway, &Txn), table: &Table, index: IndexCodec) -> SqlResult<Timestamp> {
     let client = gateway.client();
-    // Open until the end: what is written at its timestamp is not collected meanwhile.
-    let txn = client.begin().await?;
     let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
     let unique = index.descriptor.unique;
     let mut reading = Reading::new(table, index, reader.scan(options));
     let mut sorted = Rows::default();
     loop {
         let write = async {
-            client.load(txn.start_ts(), std::mem::take(&mut sorted), unique).await.map_err(|error| match error {
+            if sorted.is_empty() {
+                return Ok(());
+            }
+            client.load_in_background(std::mem::take(&mut sorted), unique).await.map_err(|error| match error {
                 kv::Error::AlreadyExists { key } => not_created(Target::new(Arc::clone(table)).duplicate_key(&key)),
                 other => other.into(),
             })
         };
         let (next, ()) = try_join(reading.next(), write).await?;
         if next.is_empty() {
-            return Ok(txn.start_ts());
+            return Ok(client.timestamp().await?);
         }
         sorted = next;
     }
@@ -96,7 +97,7 @@ impl Reading {
                 self.row.fill(Datum::Null);
                 self.rows.decode_into(&key, &value, Some(&self.wanted), &mut self.row)?;
                 for entry in self.index.entries(&self.row, &key)? {
-                    entries.push(&entry.key, &entry.value)?;
+                    entries.push(&entry.key, &entry.value);
                 }
             }
         }

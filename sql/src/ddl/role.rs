@@ -17,7 +17,7 @@ use crate::{
         snapshot::Actor,
     },
     error::{Severity, SqlError, SqlResult, SqlState},
-    login::Verifier,
+    login::{Verifier, parse_rules},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 
@@ -89,15 +89,30 @@ pub fn run(
             set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment)?;
             tag
         }
+        RoleStatement::LoginRules(text) => {
+            refuse(&catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
+            text.as_deref().map(parse_rules).transpose()?;
+            roles.login_rules.clone_from(text);
+            "ALTER SYSTEM"
+        }
         RoleStatement::Drop { roles: names, if_exists } => {
             names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
             "DROP ROLE"
         }
     };
-    if roles == *before {
-        return Ok((tag, notices));
+    if roles != *before {
+        notices.extend(check_logins(&before, &roles)?);
+        put(pending, roles);
     }
-    if !roles.let_somebody_in() {
+    Ok((tag, notices))
+}
+
+/// Under the default login rules: 55000 for a change that locks all superusers out, and a notice for the first and the last password.
+fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
+    if before.login_rules.is_some() || now.login_rules.is_some() {
+        return Ok(None);
+    }
+    if before.let_somebody_in() && !now.let_somebody_in() {
         let message = "no superuser could log in any more";
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .with_detail("As soon as one role has a password every client is asked for one.")
@@ -105,13 +120,15 @@ pub fn run(
                 "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
             ));
     }
-    notices.extend(turned(&before, &roles));
+    Ok(turned(before, now))
+}
+
+fn put(pending: &mut Pending, mut roles: Roles) {
     if roles.secret.is_empty() {
         // A version 4 UUID holds 122 random bits.
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
     }
     pending.put_roles(roles);
-    Ok((tag, notices))
 }
 
 /// 42501 for the first of these messages whose condition holds, unless the user is a superuser.
@@ -198,7 +215,7 @@ fn set_default(
 
 /// Whether clients are asked for passwords has changed.
 fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
-    match (before.ask_for_passwords(), now.ask_for_passwords()) {
+    match (before.has_passwords(), now.has_passwords()) {
         (false, true) => {
             let message = "from now on every client is asked for a password";
             Some(
@@ -207,7 +224,8 @@ fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
             )
         }
         (true, false) => {
-            let message = "no role has a password any more: everybody who reaches the port is let in";
+            let message =
+                "no role has a password any more: a demo or an insecure node lets every client in, other nodes none";
             Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message))
         }
         _ => None,

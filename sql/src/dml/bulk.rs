@@ -1,96 +1,87 @@
-//! Filling a storage id that nobody reads yet: rows are committed in batches, several at a time.
+//! Filling a storage id that no other transaction reads yet. Rows and index entries are gathered, sorted and loaded without transactions.
 
 use bytes::Bytes;
-use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use kv::{Client, CommitOptions, Floor};
+use futures::future::BoxFuture;
+use kv::{Client, Rows};
 
 use super::Target;
-use crate::{
-    codec::Entry,
-    error::{SqlError, SqlResult},
-    types::Datum,
-};
+use crate::{error::SqlResult, types::Datum};
 
-/// Bytes of a batch: far below what a proposal takes, and enough to make its fixed costs small.
-const BATCH_BYTES: usize = 512 << 10;
-/// Rows of a batch at most.
-const BATCH_ROWS: usize = 4000;
-/// Batches on their way at a time: one is applied, one is synced, one is sent.
-const BATCHES_IN_FLIGHT: usize = 3;
+/// Bytes of rows that are loaded together. Rows often come in key order, so larger runs would gain nothing.
+const ROW_BYTES: usize = 12 << 20;
+/// Bytes of the entries of all indexes that wait. Runs of one index overlap, so fewer runs mean fewer compactions.
+const ENTRY_BYTES: usize = 48 << 20;
 
-/// Writes rows to a storage id that only its transaction knows. What it has written stays when it fails; the
-/// storage id is then garbage.
+/// The rows of the table, or the entries of one index.
+struct Lane {
+    waiting: Rows,
+    distinct: bool,
+    /// One load at a time, so that each load finds the keys of all earlier ones.
+    loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
+}
+
+impl Lane {
+    fn new(distinct: bool) -> Lane {
+        Lane { waiting: Rows::default(), distinct, loading: None }
+    }
+
+    /// Waits for the load under way, and starts the next one if rows wait.
+    async fn advance(&mut self, client: &Client, target: &Target) -> SqlResult<()> {
+        if let Some(loading) = self.loading.take() {
+            loading.await.map_err(|error| match error {
+                kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
+                other => other.into(),
+            })?;
+        }
+        if !self.waiting.is_empty() {
+            self.loading = Some(client.load_in_background(std::mem::take(&mut self.waiting), self.distinct));
+        }
+        Ok(())
+    }
+}
+
+/// Writes rows to a storage id that only its transaction knows. After a failure the written rows stay, and the storage id is garbage.
 pub struct BulkWriter {
     client: Client,
     target: Target,
-    /// Key, value, and whether nobody else may have the key.
-    batch: Vec<(Bytes, Bytes, bool)>,
-    bytes: usize,
-    in_flight: FuturesUnordered<BoxFuture<'static, Result<(), kv::Error>>>,
+    rows: Lane,
+    /// In the order of the target's indexes.
+    indexes: Vec<Lane>,
 }
 
 impl BulkWriter {
     /// Into the storage id of `target`.
     pub fn new(client: Client, target: Target) -> Self {
-        BulkWriter { client, target, batch: Vec::new(), bytes: 0, in_flight: FuturesUnordered::new() }
+        let indexes = target.indexes.iter().map(|index| Lane::new(index.descriptor.unique)).collect();
+        BulkWriter { client, rows: Lane::new(target.table.primary_key.is_some()), indexes, target }
     }
-    /// Adds a row, which has this key and this value. 23505 for a key that came before, maybe some rows late.
+
+    /// Adds a row, which has this key and this value. 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.
     pub async fn push(&mut self, key: Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
-        let entries = self.target.indexes.iter().map(|index| index.entries(row, &key));
-        for Entry { key, value, unique } in entries.collect::<SqlResult<Vec<_>>>()?.into_iter().flatten() {
-            self.add(key, value, unique);
+        self.rows.waiting.push(&key, &value);
+        let share = ENTRY_BYTES / self.indexes.len().max(1);
+        for (index, lane) in self.target.indexes.iter().zip(&mut self.indexes) {
+            index.entries(row, &key)?.into_iter().for_each(|entry| lane.waiting.push(&entry.key, &entry.value));
+            if lane.waiting.bytes() >= share {
+                // Two rows with one key also have one entry. The error must name the primary key.
+                self.rows.advance(&self.client, &self.target).await?;
+                self.rows.advance(&self.client, &self.target).await?;
+                lane.advance(&self.client, &self.target).await?;
+            }
         }
-        let unique = self.target.table.primary_key.is_some();
-        self.add(key, value, unique);
-        if self.bytes >= BATCH_BYTES || self.batch.len() >= BATCH_ROWS {
-            self.send().await?;
+        if self.rows.waiting.bytes() >= ROW_BYTES {
+            self.rows.advance(&self.client, &self.target).await?;
         }
         Ok(())
     }
-    fn add(&mut self, key: Bytes, value: Bytes, unique: bool) {
-        self.bytes += key.len() + value.len();
-        self.batch.push((key, value, unique));
-    }
-    /// Writes what is left and waits for all of it.
+
+    /// Loads what is left and waits for all loads.
     pub async fn finish(&mut self) -> SqlResult<()> {
-        self.send().await?;
-        while let Some(written) = self.in_flight.next().await {
-            self.check(written)?;
-        }
-        Ok(())
-    }
-    async fn send(&mut self) -> SqlResult<()> {
-        if self.batch.is_empty() {
-            return Ok(());
-        }
-        while self.in_flight.len() >= BATCHES_IN_FLIGHT {
-            if let Some(written) = self.in_flight.next().await {
-                self.check(written)?;
+        for _start_then_wait in 0..2 {
+            for lane in std::iter::once(&mut self.rows).chain(&mut self.indexes) {
+                lane.advance(&self.client, &self.target).await?;
             }
         }
-        let batch = std::mem::take(&mut self.batch);
-        self.bytes = 0;
-        let client = self.client.clone();
-        self.in_flight.push(Box::pin(async move {
-            let txn = client.begin().await?;
-            for (key, value, unique) in batch {
-                if unique {
-                    txn.insert(key, value)?;
-                } else {
-                    txn.put(key, value)?;
-                }
-            }
-            txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await.map(|_| ())
-        }));
         Ok(())
-    }
-    /// Nobody else writes here: a conflict is a key of another batch of ours.
-    fn check(&self, written: Result<(), kv::Error>) -> SqlResult<()> {
-        match written {
-            Ok(()) => Ok(()),
-            Err(kv::Error::AlreadyExists { key } | kv::Error::Conflict { key }) => Err(self.target.duplicate_key(&key)),
-            Err(kv::Error::CommitUnknown(why)) => Err(SqlError::unavailable(why)),
-            Err(error) => Err(error.into()),
-        }
     }
 }

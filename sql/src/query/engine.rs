@@ -19,6 +19,7 @@ use datafusion::{
         memory_pool::FairSpillPool,
         runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
     },
+    functions_aggregate::{count::count_udaf, sum::sum_udaf},
     logical_expr::{Expr, LogicalPlan},
     physical_expr::PhysicalExpr,
     physical_plan::ExecutionPlan,
@@ -90,10 +91,12 @@ impl Engine {
         // What a sort holds it sorts as one batch: to merge many it would need the same memory once more, which it does not have.
         options.execution.sort_in_place_threshold_bytes = limits.memory_bytes;
         let config = SessionConfig::from(options);
+        // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
         let state = SessionStateBuilder::new()
             .with_config(config)
             .with_runtime_env(Arc::clone(&runtime))
-            .with_default_features()
+            // The optimizer asks for these two by name.
+            .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
             .build();
         let series = SessionStateDefaults::default_table_functions()

@@ -24,6 +24,7 @@ use crate::{
     dml::{Target, select_for, streamed::Streamed},
     error::{SqlError, SqlResult},
     keyplan::run::Rows,
+    memory,
     query::{
         self,
         binder::{self, New, Surroundings, rows_of},
@@ -116,7 +117,7 @@ pub async fn explained(
         return Err(refused());
     }
     let facts = Arc::new(run::facts(plan, settings, now_us, backend));
-    let tree = part.statement.settled(&[], &facts)?;
+    let tree = memory::bounded(None, || part.statement.settled(&[], &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let on_locked = OnLocked::Wait;
     let context = Surroundings { statement, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };

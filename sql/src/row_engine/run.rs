@@ -38,6 +38,7 @@ use crate::{
     dml::{Links, foreign},
     error::{SqlError, SqlResult, SqlState},
     keyplan::run::Rows,
+    memory,
     query::{binder, catalog as system},
     session::Backend,
     types::{Datum, FormatSettings, values},
@@ -387,9 +388,10 @@ impl<'s> Run<'s> {
         if one_thread && !plan.calls && !plan.volatile && !plan.asks {
             return Ok(compute(&plan.parts[at], &shared)?);
         }
+        let stopped = Arc::clone(&self.stopped);
         #[allow(clippy::disallowed_methods, reason = "no statement of the simulator comes here")]
         let mut computed = tokio::task::spawn_blocking(move || {
-            let computed = compute(&plan.parts[at], &shared);
+            let computed = memory::bounded(Some(stopped), || compute(&plan.parts[at], &shared));
             // Before anybody hears of the end.
             drop(shared);
             computed

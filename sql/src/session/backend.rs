@@ -158,14 +158,14 @@ impl Backends {
         self.all.lock().len()
     }
 
-    /// How many sessions have logged in as this role.
-    pub(crate) fn of_role(&self, role: u32) -> usize {
-        self.all.lock().values().filter(|backend| backend.role == role).count()
+    /// How many sessions are `wanted`.
+    pub(crate) fn count(&self, wanted: impl Fn(&Backend) -> bool) -> usize {
+        self.all.lock().values().filter(|backend| wanted(backend)).count()
     }
 
-    /// Cancels what every session does.
-    pub(crate) fn cancel_all(&self) {
-        self.all.lock().values().for_each(|backend| backend.cancel.cancel());
+    /// Ends every session with 57P01.
+    pub(crate) fn terminate_all(&self) {
+        self.all.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
     }
 
     /// The gateway's lease has lapsed: sessions whose locks end with it end as well.

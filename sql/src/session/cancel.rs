@@ -11,13 +11,16 @@ use std::{
 use kv::{Clock, Instant};
 use tokio::sync::Notify;
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::{
+    error::{SqlError, SqlResult, SqlState},
+    memory::{self, Account},
+};
 
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CancelToken(Arc<Shared>);
 
-/// What ends a statement before it is done: a cancel, and statement_timeout.
+/// What ends a statement before it is done: a cancel, statement_timeout, and the memory limit.
 #[derive(Clone)]
 pub(crate) struct Guard {
     pub(super) cancel: CancelToken,
@@ -27,7 +30,7 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Runs `work` until it ends; when it is dropped before, 57014 or 57P01.
+    /// Runs `work` until it ends; when it is dropped before, 57014, 57P01 or 53200.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,
@@ -40,6 +43,14 @@ impl Guard {
                     None => std::future::pending().await,
                 }
             };
+            let mut work = pin!(work);
+            let work = std::future::poll_fn(|context| {
+                cancel.memory().check(0)?;
+                let before = memory::thread_bytes();
+                let polled = work.as_mut().poll(context);
+                cancel.memory().add(memory::thread_bytes() - before);
+                polled
+            });
             tokio::select! {
                 biased;
                 error = cancel.cancelled() => Err(error),
@@ -57,9 +68,14 @@ struct Shared {
     requested: AtomicBool,
     terminated: OnceLock<SqlError>,
     wake: Notify,
+    memory: Account,
 }
 
 impl CancelToken {
+    /// The growth of the session's transaction.
+    pub(crate) fn memory(&self) -> &Account {
+        &self.0.memory
+    }
     /// Asks the running statement to end with 57014. Without one it does nothing.
     pub fn cancel(&self) {
         self.0.requested.store(true, Ordering::Release);

@@ -45,7 +45,7 @@ mod own;
 mod past;
 pub mod plan;
 mod portal;
-mod regions;
+pub(crate) mod regions;
 mod run;
 mod savepoint;
 mod scroll;

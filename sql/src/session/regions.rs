@@ -127,32 +127,33 @@ impl Session {
 
     /// Waits until PD says that all keys are borders.
     async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
-        let config = self.gateway.config().clone();
-        guarded(self, async move {
-            let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
-            for _ in 0..ATTEMPTS {
-                if !trouble.is_empty() {
-                    config.clock.sleep(pause).await;
-                    pause = ATTEMPT_PAUSE.min(pause * 2);
-                    trouble.clear();
-                }
-                match config.pd.split_at(keys.clone()).await {
-                    Ok(operators) if operators.is_empty() => return Ok(()),
-                    Ok(operators) => {
-                        for id in operators {
-                            ended(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
-                        }
-                    }
-                    Err(kv::PdError::Refused(reason)) => trouble = reason,
-                    Err(error) => return Err(error.into()),
+        guarded(self, split_at(self.gateway.config().clone(), keys)).await
+    }
+}
+
+/// Has PD split regions at `keys`, and waits for that. 55000 when PD keeps refusing.
+pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
+    let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
+    for _ in 0..ATTEMPTS {
+        if !trouble.is_empty() {
+            config.clock.sleep(pause).await;
+            pause = ATTEMPT_PAUSE.min(pause * 2);
+            trouble.clear();
+        }
+        match config.pd.split_at(keys.clone()).await {
+            Ok(operators) if operators.is_empty() => return Ok(()),
+            Ok(operators) => {
+                for id in operators {
+                    ended(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
                 }
             }
-            let message = format!("the regions could not be split: {trouble}");
-            Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_detail("Some of the borders may be there; the statement can be repeated."))
-        })
-        .await
+            Err(kv::PdError::Refused(reason)) => trouble = reason,
+            Err(error) => return Err(error.into()),
+        }
     }
+    let message = format!("the regions could not be split: {trouble}");
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("Some of the borders may be there; the statement can be repeated."))
 }
 
 /// Waits for the end of an operator; why it did not succeed, if it did not.

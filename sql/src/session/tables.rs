@@ -5,8 +5,9 @@ use std::{collections::HashMap, sync::LazyLock};
 use super::{Session, portal::Hold, settings::Settings};
 use crate::{
     error::SqlResult,
+    login,
     query::catalog::{
-        PG_CATALOG,
+        PG_CATALOG, roles,
         table::{SystemTable, text, truth},
     },
     types::Datum,
@@ -117,6 +118,9 @@ impl Session {
         Ok(Some(match name {
             "pg_settings" => pg_settings(&self.seen_settings()?),
             "pg_prepared_statements" => self.pg_prepared_statements(),
+            "pg_hba_file_rules" => {
+                roles::pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
+            }
             "pg_cursors" => self.pg_cursors(),
             _ => return Ok(None),
         }))

@@ -375,7 +375,8 @@ impl Session {
             let written = store::write(txn, self.gateway.id(), pending.base_version, &changes).await;
             version = Some(written.inspect_err(|_| txn.rollback())?);
         }
-        let floor = if explicit { Floor::Pd } else { Floor::StartTs };
+        // Rows that were loaded in bulk have later timestamps than the transaction. Their descriptor must not be visible before them.
+        let floor = if explicit || version.is_some() { Floor::Pd } else { Floor::StartTs };
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {
@@ -462,6 +463,7 @@ impl Session {
         self.transaction.fence.end();
         self.transaction.cursors.lock().close_since(0);
         self.backend.ends();
+        self.backend.cancel.memory().reset();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
         self.backend.pending.lock().take();

@@ -27,6 +27,7 @@ use crate::{
         Seat, Workload,
         append::Append,
         bank::Bank,
+        blocks::Blocks,
         guard::Guard,
         large::Large,
         past::{self, Past},
@@ -102,6 +103,8 @@ pub enum Kind {
     Indexed,
     /// [`Kind::Append`] without time to think, beside reads of single newest versions.
     Haste,
+    /// Nodes, scans of column blocks beside writes and bulk loads.
+    Blocks,
 }
 
 /// All that this build has.
@@ -130,6 +133,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Advisory,
     Kind::Past,
     Kind::Large,
+    Kind::Blocks,
     #[cfg(feature = "sql")]
     Kind::Indexed,
 ];
@@ -141,7 +145,7 @@ impl Kind {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
             Kind::Register | Kind::Space => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
             Kind::Bank | Kind::Guard => (faults::USUAL.to_vec(), TORMENT),
-            Kind::Past | Kind::Large => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Past | Kind::Large | Kind::Blocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Haste => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Moving => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
@@ -204,6 +208,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), Large);
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
+        Kind::Blocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
         Kind::Guard => perform(kind, world.clone(), nodes(&world), Arc::new(Guard::default())),
         Kind::Past => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), Bare, past::rules());

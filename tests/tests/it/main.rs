@@ -1,13 +1,17 @@
 //! One binary for all integration tests: linking is the slow part.
 
+mod backup;
+mod bulk;
 mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
 mod drivers;
 mod gc;
+mod health;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod large;
 mod membership;
+mod memory;
 mod metrics;
 mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
@@ -19,6 +23,7 @@ mod recovery;
 mod refusals;
 mod regions;
 mod schedules;
+mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
 mod slt;

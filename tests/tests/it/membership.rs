@@ -42,7 +42,7 @@ impl Loner {
     fn command(&self, join: &[String]) -> Command {
         let mut command = Command::new(binary());
         command
-            .args(["start", "--log", "warn", "--data-dir"])
+            .args(["start", "--insecure", "--log", "warn", "--data-dir"])
             .arg(self.dir.path().join("data"))
             .args(["--listen", &self.listen.address(), "--join", &join.join(",")])
             .args(["--sql-listen", &self.sql.address(), "--http-listen", &self.http.address()]);

@@ -9,17 +9,18 @@ use proto::wire::{ClusterStatusRequest, ClusterStatusResponse};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, LOOK_AGAIN_AFTER, leader, said};
+use super::{Client, LOOK_AGAIN_AFTER, Remote, leader, said};
 use crate::{
     cli::output::{Output, Table},
     clock::SystemClock,
+    rpc::channels::is_tls_fault,
 };
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {
     /// Who is there, who leads, is everything served.
     Status,
-    /// Returns when every founder and every region's leader has reported, and the node asked serves SQL.
+    /// Returns when every region has a leader, and the node asked serves SQL.
     WaitReady {
         /// Gives up after so many seconds.
         #[arg(long, default_value_t = 60)]
@@ -33,10 +34,15 @@ pub(super) enum PdVerb {
     Leader,
 }
 
-pub(super) async fn run(client: &mut Client, verb: &ClusterVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(
+    client: &mut Client,
+    remote: &Remote,
+    verb: &ClusterVerb,
+    output: Output,
+) -> anyhow::Result<String> {
     match verb {
         ClusterVerb::Status => cluster_status(client, output).await,
-        ClusterVerb::WaitReady { timeout } => wait_ready(client, Duration::from_secs(*timeout), output).await,
+        ClusterVerb::WaitReady { timeout } => wait_ready(client, remote, Duration::from_secs(*timeout), output).await,
     }
 }
 
@@ -79,19 +85,31 @@ async fn cluster_status(client: &mut Client, output: Output) -> anyhow::Result<S
     Ok(table.render_one(output))
 }
 
-async fn wait_ready(client: &mut Client, patience: Duration, output: Output) -> anyhow::Result<String> {
+async fn wait_ready(
+    client: &mut Client,
+    remote: &Remote,
+    patience: Duration,
+    output: Output,
+) -> anyhow::Result<String> {
     let started = SystemClock.now();
     let mut why;
     loop {
-        why = match status(client).await {
+        why = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
             Ok(s) if s.ready && s.serves_sql => {
                 let mut table = Table::new(&["ready", "regions", "stores"]);
                 table.row(vec![json!(true), json!(s.regions), json!(s.stores.len())]);
                 return Ok(table.render_one(output));
             }
             Ok(s) if s.ready => "this node does not serve SQL yet".to_owned(),
+            Ok(s) if s.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
             Ok(s) => format!("{} of {} regions have no leader", s.regions_without_leader, s.regions),
-            Err(error) => format!("{error:#}"),
+            Err(status) if status.code() == tonic::Code::PermissionDenied || is_tls_fault(&status) => {
+                return Err(said(status));
+            }
+            Err(status) => match said(status) {
+                error if remote.mistake(&error).await.is_some() => return Err(error),
+                error => format!("{error:#}"),
+            },
         };
         if SystemClock.now().since(started) >= patience {
             bail!("not ready after {} s: {why}", patience.as_secs());

@@ -3,6 +3,7 @@
 //! What changes something waits for the outcome (`--no-wait` prints the operators instead), and may be said twice.
 
 mod cluster;
+mod login;
 mod operator;
 mod region;
 mod store;
@@ -19,10 +20,13 @@ use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::output::Output;
+use super::{
+    output::Output,
+    remote::{Remote, said},
+};
 use crate::{
     clock::SystemClock,
-    rpc::{MESSAGE_BYTES_MAX, channels::endpoint, stubs::admin_client::AdminClient},
+    rpc::{MESSAGE_BYTES_MAX, stubs::admin_client::AdminClient},
 };
 
 /// A node that does not answer in this time is reported as such.
@@ -36,9 +40,8 @@ const LOOK_FIRST_AFTER: Duration = Duration::from_millis(10);
 /// Flags and verbs of `flaredb ctl`.
 #[derive(Args, Debug)]
 pub struct CtlOptions {
-    /// Any node's gRPC address.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:26257", global = true)]
-    endpoint: String,
+    #[command(flatten)]
+    remote: Remote,
     /// For people or for programs.
     #[arg(long, value_enum, default_value_t, global = true)]
     output: Output,
@@ -66,6 +69,9 @@ enum Verb {
     /// The placement driver.
     #[command(subcommand)]
     Pd(cluster::PdVerb),
+    /// The first SQL password, and the way back in after a lock-out.
+    #[command(subcommand)]
+    Login(login::LoginVerb),
     /// Regions that lost their quorum for good go on with what is left. Offline; loses data.
     #[command(subcommand)]
     UnsafeRecover(unsafe_recover::UnsafeRecoverVerb),
@@ -90,31 +96,28 @@ impl Patience {
 
 type Client = AdminClient<Channel>;
 
-/// Runs a verb and prints its answer.
-pub fn run(options: CtlOptions) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    print!("{}", runtime.block_on(answer(&options))?);
-    Ok(())
-}
-
-async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
-    let channel = endpoint(&options.endpoint)
-        .with_context(|| format!("--endpoint {:?} is not HOST:PORT", options.endpoint))?
-        .timeout(CALL_TIMEOUT)
-        .connect_lazy();
+/// Runs a verb.
+pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
+    let remote = &options.remote;
+    let channel = remote.channels()?.open(&remote.endpoint, Some(CALL_TIMEOUT));
+    let channel = channel.with_context(|| format!("--endpoint {:?} is not HOST:PORT", remote.endpoint))?;
     let mut client = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let output = options.output;
     let result = match &options.verb {
-        Verb::Cluster(verb) => cluster::run(&mut client, verb, output).await,
+        Verb::Cluster(verb) => cluster::run(&mut client, remote, verb, output).await,
         Verb::Region(verb) => region::run(&mut client, verb, output).await,
         Verb::Store(verb) => store::run(&mut client, verb, output).await,
         Verb::Operator(verb) => operator::run(&mut client, verb, output).await,
         Verb::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
         Verb::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
+        Verb::Login(verb) => login::run(&mut client, verb, output).await,
         // Asks nobody.
         Verb::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),
     };
-    result.with_context(|| format!("asking {}", options.endpoint))
+    match result {
+        Ok(answer) => Ok(answer),
+        Err(error) => Err(remote.explain(error).await),
+    }
 }
 
 /// Waits until the operators have ended; an error when one did not succeed. `None`: PD has changed, and the new one does
@@ -170,13 +173,5 @@ fn leader(peer: Option<&Peer>) -> Value {
     peer.filter(|p| p.store_id != 0).map_or(Value::Null, |p| json!(p.store_id))
 }
 fn hex(key: &[u8]) -> String {
-    key.iter().map(|b| format!("{b:02x}")).collect()
-}
-/// A status as one line for people.
-fn said(status: tonic::Status) -> anyhow::Error {
-    let unreachable = crate::rpc::channels::was_never_sent(&status);
-    match unreachable {
-        true => anyhow::anyhow!("no node answers there ({})", status.message()),
-        false => anyhow::anyhow!("{}", status.message()),
-    }
+    hex::encode(key)
 }

@@ -34,6 +34,9 @@ pub(super) fn parse_dsn(dsn: &str) -> anyhow::Result<Config> {
     if config.get_dbname().is_none() {
         config.dbname("postgres");
     }
+    if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
+        config.password(password);
+    }
     config.connect_timeout(CONNECT_TIMEOUT).application_name("flaredb workload");
     Ok(config)
 }

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     catalog::{ColumnDescriptor, Table},
     error::{SqlError, SqlResult},
+    memory,
     query::{engine, scan::RegionTable},
     types::{ColumnType, PgType},
 };
@@ -200,7 +201,7 @@ impl Binder<'_> {
         if function.calls.iter().any(|(call, _)| reads(call) || pg::tree::behaviour(call).1) {
             return Err(refused("a function in FROM that reads columns"));
         }
-        let rows = self.context.statement.made(relation, self.context.facts)?;
+        let rows = memory::bounded(None, || self.context.statement.made(relation, self.context.facts))?;
         self.given(rows, &forms)
     }
 

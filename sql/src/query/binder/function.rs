@@ -20,6 +20,7 @@ use pg::{Computation, Value};
 use super::held::{Held, field};
 use crate::{
     error::{SqlError, SqlResult},
+    memory,
     query::failure::external,
     types::{
         ColumnType, PgType,
@@ -131,7 +132,7 @@ impl PgFunction {
                     given.push(values.collect::<SqlResult<Vec<Value>>>()?);
                 }
                 let mut builder = ColumnBuilder::stored(self.form, rows);
-                for row in computation.run(given)? {
+                for row in memory::bounded(None, || computation.run(given))? {
                     let value = row.into_iter().next().unwrap_or(Value::Null);
                     builder.push(&values::datum(value, self.form)?)?;
                 }

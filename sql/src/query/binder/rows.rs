@@ -55,6 +55,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, SqlResult, SqlState},
+    memory,
     query::failure::external,
     row_engine::MAX_BYTES,
     types::ColumnType,
@@ -267,7 +268,8 @@ impl ExecutionPlan for RowsExec {
                 }
                 rows.extend(rows_of(batch.columns(), &work.given, batch.num_rows()).map_err(external)?);
             }
-            let rows = work.computation.run(rows).map_err(|error| external(SqlError::from(error)))?;
+            let rows = memory::bounded(None, || work.computation.run(rows))
+                .map_err(|error| external(SqlError::from(error)))?;
             let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let columns = columns_of(rows, &work.forms).map_err(external)?;
             Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)

@@ -104,7 +104,7 @@ fn pg_database(snapshot: &CatalogSnapshot) -> SystemTable {
             ("datlocprovider", text("c")),
             ("datistemplate", truth(database.is_template)),
             ("datallowconn", truth(database.connects)),
-            ("datconnlimit", int4(-1)),
+            ("datconnlimit", int4(snapshot.roles().database_limit(database.id))),
             ("datfrozenxid", text("0")),
             ("datminmxid", text("0")),
             ("dattablespace", oid(oids::TABLESPACE)),

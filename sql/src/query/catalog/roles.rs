@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     catalog::{CatalogSnapshot, role::Membership},
+    login::rules::{ClientCert, Method, Rule, Word},
     types::Datum,
 };
 
@@ -67,5 +68,35 @@ fn pg_authid(snapshot: &CatalogSnapshot) -> SystemTable {
             ("rolvaliduntil", role.valid_until_us.map_or(Datum::Null, Datum::TimestampTz)),
         ]);
     }
+    rows
+}
+
+/// The login rules. They were checked when they were set, so no row has an error.
+pub fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
+    let word = |text: &str| Value::Text(text.to_owned());
+    let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));
+    let row = |rule: &Rule| {
+        let method = match rule.method {
+            Method::Trust => "trust",
+            Method::Reject => "reject",
+            Method::Scram => "scram-sha-256",
+            Method::Cert => "cert",
+        };
+        let option =
+            rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
+        vec![
+            Value::Int4(rule.line as i32),
+            word(rule.tls.map_or("host", |tls| if tls { "hostssl" } else { "hostnossl" })),
+            list(&rule.databases),
+            list(&rule.users),
+            rule.network.map_or(word("all"), |network| word(&network.addr().to_string())),
+            rule.network.map_or(Value::Null, |network| word(&network.netmask().to_string())),
+            word(method),
+            option.map_or(Value::Null, |option| privileges::array([format!("clientcert={option}")].into_iter())),
+            Value::Null,
+        ]
+    };
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
+    rows.extend(rules.iter().map(row).collect());
     rows
 }

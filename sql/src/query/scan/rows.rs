@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{RecordBatch, RecordBatchOptions},
+    array::{Array, RecordBatch, RecordBatchOptions},
     datatypes::SchemaRef,
 };
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl RowBuilder {
         if self.builders.is_empty() {
             return Ok(());
         }
-        self.row.fill(Datum::Null);
+        self.shape.columns.iter().for_each(|at| self.row[*at] = Datum::Null);
         self.shape.codec.decode_into(key, value, Some(&self.shape.wanted), &mut self.row)?;
         for (builder, at) in self.builders.iter_mut().zip(&self.shape.columns) {
             builder.push(&self.row[*at])?;
@@ -80,6 +80,11 @@ impl RowBuilder {
         Ok(())
     }
 
+    /// The same for a value that is only lent.
+    pub fn push_lent(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
+        let value = if self.builders.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(value) };
+        self.push(key, &value)
+    }
     /// Rows so far.
     pub fn len(&self) -> usize {
         self.rows
@@ -92,7 +97,8 @@ impl RowBuilder {
 
     /// The batch.
     pub fn finish(mut self) -> SqlResult<RecordBatch> {
-        let columns = self.builders.iter_mut().map(ColumnBuilder::finish).collect();
+        let mut columns = Vec::from_iter(self.builders.iter_mut().map(ColumnBuilder::finish));
+        columns.iter_mut().for_each(Array::shrink_to_fit);
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
         RecordBatch::try_new_with_options(Arc::clone(&self.shape.schema), columns, &options)
             .map_err(|error| SqlError::internal(error.to_string()))

@@ -2,11 +2,13 @@
 //!
 //! A request carries a [`ScanSpec`]; each page of rows becomes one Arrow batch of the wanted columns. On the local
 //! short cut the batch is handed over as it is; over the wire it goes as an Arrow IPC stream.
+//! The store keeps batches as column blocks (`kv::blocks`). A block has the columns that any scan has asked for.
 
-use std::{num::NonZeroUsize, sync::Arc};
+use std::{num::NonZeroUsize, ops::Range, sync::Arc};
 
 use arrow::{
     array::RecordBatch,
+    compute::concat_batches,
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
 use bytes::Bytes;
@@ -24,7 +26,7 @@ use crate::{
 /// The format of [`ScanSpec`]; a store refuses a newer one.
 const SPEC_VERSION: u32 = 1;
 /// Specs a store keeps decoded: one for each table and column set that is scanned at about the same time.
-const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
+const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// What a store has to know about a table to decode its rows.
 #[derive(Clone, PartialEq, Message)]
@@ -109,9 +111,11 @@ impl ScanSpec {
     }
 }
 
+type Decoded = (Arc<ScanSpec>, Arc<RowShape>);
+
 /// Decodes rows of tables into Arrow batches.
 pub struct RowScan {
-    shapes: Mutex<LruCache<Bytes, Arc<RowShape>>>,
+    shapes: Mutex<LruCache<Bytes, Decoded>>,
 }
 
 impl Default for RowScan {
@@ -120,19 +124,58 @@ impl Default for RowScan {
     }
 }
 
+impl RowScan {
+    fn decoded(&self, spec: &Bytes) -> Result<Decoded, String> {
+        if let Some(known) = self.shapes.lock().get(spec) {
+            return Ok(known.clone());
+        }
+        let message = ScanSpec::decode(spec.clone()).map_err(|error| format!("a bad scan spec: {error}"))?;
+        let decoded = (Arc::new(message.clone()), Arc::new(message.shape()?));
+        self.shapes.lock().put(spec.clone(), decoded.clone());
+        Ok(decoded)
+    }
+}
+
+fn batch_of(chunk: &ScanChunk) -> Result<&RecordBatch, &'static str> {
+    chunk.downcast_ref().ok_or("a scan's chunk is no Arrow batch")
+}
+
 impl StoreScan for RowScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
-        if let Some(shape) = self.shapes.lock().get(spec) {
-            return Ok(Box::new(Sink { builder: shape.builder() }));
+        Ok(Box::new(Sink { builder: self.decoded(spec)?.1.builder() }))
+    }
+
+    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String> {
+        let (old, new) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
+        if (old.storage_id, &old.columns, &old.key) != (new.storage_id, &new.columns, &new.key) {
+            return Ok(Some(wanted.clone()));
         }
-        let decoded = ScanSpec::decode(spec.clone()).map_err(|error| format!("a bad scan spec: {error}"))?;
-        let shape = Arc::new(decoded.shape()?);
-        self.shapes.lock().put(spec.clone(), Arc::clone(&shape));
-        Ok(Box::new(Sink { builder: shape.builder() }))
+        let missing = Vec::from_iter(new.wanted.iter().copied().filter(|at| !old.wanted.contains(at)));
+        let wider = || ScanSpec { wanted: [&old.wanted[..], &missing].concat(), ..ScanSpec::clone(&old) };
+        Ok((!missing.is_empty()).then(|| wider().encode_to_vec().into()))
+    }
+
+    fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String> {
+        let (held, wanted) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
+        let place = |at: &u32| held.wanted.iter().position(|known| known == at).ok_or("a column block lacks a column");
+        let places = wanted.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+        Ok(Arc::new(batch_of(chunk)?.project(&places).map_err(|error| error.to_string())?))
+    }
+
+    fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
+        let batches = chunks.iter().map(batch_of).collect::<Result<Vec<_>, _>>()?;
+        let mut parts = Vec::from_iter(slices.iter().map(|(at, rows)| batches[*at].slice(rows.start, rows.len())));
+        // Arrow does not copy a single part, and operators would count the whole block's memory for it.
+        parts.push(batches[0].slice(0, 0));
+        Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
+    }
+
+    fn bytes(&self, chunk: &ScanChunk) -> usize {
+        batch_of(chunk).map_or(0, RecordBatch::get_array_memory_size)
     }
 
     fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
-        let batch = chunk.downcast_ref::<RecordBatch>().ok_or("a scan's chunk is no Arrow batch")?;
+        let batch = batch_of(chunk)?;
         let mut out = Vec::with_capacity(batch.get_array_memory_size());
         let mut writer = StreamWriter::try_new(&mut out, &batch.schema()).map_err(|error| error.to_string())?;
         writer.write(batch).and_then(|()| writer.finish()).map_err(|error| error.to_string())?;
@@ -153,7 +196,7 @@ struct Sink {
 
 impl ScanSink for Sink {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        self.builder.push(key, &Bytes::copy_from_slice(value)).map_err(|error| error.to_string())
+        self.builder.push_lent(key, value).map_err(|error| error.to_string())
     }
     fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
         Ok(Arc::new(self.builder.finish().map_err(|error| error.to_string())?))

@@ -109,6 +109,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::IgnoreLocks),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::StaleBlock),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustRowLocks),

@@ -30,6 +30,7 @@ use crate::{
     network::CallFailure,
     runtime::{NodeClock, NodeIndex, NodeSpawn, Owner, World},
     store_host::{StoreDrivers, StoreHost},
+    workload::blocks,
 };
 
 /// User regions of the cluster: the tables of the workloads lie in regions of their own.
@@ -140,7 +141,8 @@ impl<T: Tenant> Nodes<T> {
                 sync_every: SYNC_EVERY,
                 ..StoreConfig::new(StoreId(0), rng.random())
             },
-            client: kv::ClientConfig { seed: rng.random(), plant: bug.of_kv(), ..client },
+            client: kv::ClientConfig { seed: rng.random(), plant: bug.of_kv(), ingest_bytes: 0, ..client },
+            blocks: blocks::LIMITS,
             verify_every: Duration::ZERO,
             rules: bug.rules(cluster.software.rules.clone()),
             #[cfg(feature = "planted-bugs")]
@@ -167,7 +169,7 @@ impl<T: Tenant> Software for Nodes<T> {
             clock: Arc::new(clock.clone()),
             spawn: Arc::new(NodeSpawn { world, owner }),
             runner: Arc::new(runner),
-            scan: None,
+            scan: Some(Arc::new(blocks::PairScan)),
             disk: Arc::new(move || DiskSpace { capacity_bytes: DISK_BYTES, available_bytes: disk.free() }),
         };
         NodeLife { node: Node::open(config, drivers).expect("a node opens what it left"), clock }

@@ -5,6 +5,7 @@
 
 pub mod append;
 pub mod bank;
+pub mod blocks;
 pub mod guard;
 pub mod large;
 pub mod past;

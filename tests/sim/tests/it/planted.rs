@@ -106,6 +106,11 @@ fn purging_a_merges_source_before_its_target_is_durable_is_found() {
 }
 
 #[test]
+fn a_column_block_without_its_newer_versions_is_found() {
+    must_be_found(Kind::Blocks, 2, Bug::Kv(Kv::StaleBlock));
+}
+
+#[test]
 fn skipping_max_ts_is_found() {
     must_be_found(Kind::Bank, 20, Bug::Kv(Kv::SkipMaxTs));
 }

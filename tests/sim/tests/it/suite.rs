@@ -138,6 +138,11 @@ fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
 }
 
 #[test]
+fn column_blocks_agree_with_the_row_store_and_loads_survive() {
+    suite(Kind::Blocks, &["elections", "rows changed", "snapshots read twice", "files ingested", "versions collected"]);
+}
+
+#[test]
 fn row_locks_keep_transactions_off_each_other() {
     suite(
         Kind::Guard,

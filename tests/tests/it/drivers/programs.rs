@@ -86,12 +86,15 @@ fn foreign_keys(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn psycopg_3() {
-    let cluster = Cluster::start_ready(3).await;
+async fn psycopg_3_with_scram_over_tls() {
+    let cluster = Cluster::start_secured(3);
+    cluster.nodes()[0].set_password("postgres", "pencil").expect("the first password");
     let script = tests::source::root().join("tests/tests/it/drivers/psycopg_3.py");
     // Debian's psycopg belongs to Debian's python, not to the first one in PATH.
     let output = Command::new("/usr/bin/python3")
         .arg(script)
+        .envs([("PGPASSWORD", "pencil"), ("PGSSLMODE", "verify-full"), ("PGCHANNELBINDING", "require")])
+        .env("PGSSLROOTCERT", format!("{}/ca.crt", cluster.certs()))
         .arg(cluster.nodes()[1].sql_port().to_string())
         .output()
         .expect("python3 is installed (apt-get install python3-psycopg)");

@@ -1,0 +1,211 @@
+//! A store's column blocks, their changed keys, and the watches of scans that may add a block.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use proto::{Batch, Cf, Epoch, KeyRange, RegionId, Term, wire::op::Kind};
+use raftstore::Instant;
+
+use super::{Block, BlockLimits};
+use crate::{codec, mvcc::lock};
+
+/// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own blocks before their next use.
+const PROTECTED_FOR: Duration = Duration::from_secs(30);
+/// Memory of a changed key beside its bytes.
+const KEY_OVERHEAD_BYTES: usize = 64;
+
+/// A time in which this store alone has written a region.
+pub type Leadership = (RegionId, Epoch, Term);
+
+/// What an operation of a batch may change for readers.
+pub enum Written {
+    /// One user key.
+    Key(Bytes),
+    /// Any key of a range.
+    Range(KeyRange),
+}
+
+/// What the cache has at the start of a range.
+pub enum Found {
+    /// A block, and its changed keys inside of the range.
+    Block(Arc<Block>, Vec<Bytes>),
+    /// No block in this first part of the range.
+    Gap(KeyRange),
+}
+
+struct Entry {
+    block: Arc<Block>,
+    leadership: Leadership,
+    changed: BTreeSet<Bytes>,
+    bytes: usize,
+    used: Instant,
+}
+
+/// Blocks by their first key. Their ranges do not overlap.
+#[derive(Default)]
+pub struct BlockCache {
+    limits: BlockLimits,
+    entries: BTreeMap<Bytes, Entry>,
+    bytes: usize,
+    /// The keys that were written in a range since the watch began. A watch that overflows is removed.
+    watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
+    last_watch: u64,
+}
+
+impl Written {
+    /// The changes of a batch. A removed lock is none: its key has been marked since the lock was written.
+    pub fn by(batch: &Batch) -> Vec<Written> {
+        let written = |kind: &Kind| match kind {
+            Kind::Put(put) if put.cf() == Cf::Data => {
+                Some(Written::Key(put.key.slice(..put.key.len().saturating_sub(codec::TS_LEN))))
+            }
+            Kind::Put(put) => (!lock::is_rollback(&put.value)).then(|| Written::Key(put.key.clone())),
+            Kind::Move(moved) => Some(Written::Key(moved.from_key.clone())),
+            Kind::DeleteRange(range) => {
+                Some(Written::Range(KeyRange::new(range.start_key.clone(), range.end_key.clone())))
+            }
+            Kind::Ingest(file) => {
+                Some(Written::Range(KeyRange::new(file.first_key.clone(), codec::behind_versions(&file.last_key))))
+            }
+            Kind::Delete(_) | Kind::Mark(_) => None,
+        };
+        batch.ops.iter().filter_map(|op| written(op.kind.as_ref()?)).collect()
+    }
+}
+
+fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Unbounded, Bound::Included(key))
+}
+
+impl BlockCache {
+    /// An empty cache.
+    pub fn new(limits: BlockLimits) -> Self {
+        BlockCache { limits, ..BlockCache::default() }
+    }
+    /// The bounds.
+    pub fn limits(&self) -> BlockLimits {
+        self.limits
+    }
+    /// Memory of all blocks, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Begins a watch for a scan of `range`, and returns its id. The watch also covers the block at the range's start, which the scan may replace.
+    pub fn watch(&mut self, range: &KeyRange) -> u64 {
+        let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
+        self.last_watch += 1;
+        self.watches.insert(self.last_watch, (watched, Vec::new()));
+        self.last_watch
+    }
+
+    /// Ends a watch.
+    pub fn unwatch(&mut self, watch: u64) {
+        self.watches.remove(&watch);
+    }
+
+    fn holding(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let (_, entry) = self.entries.range_mut::<[u8], _>(up_to(key)).next_back()?;
+        entry.block.range.contains(key).then_some(entry)
+    }
+
+    /// Looks at the start of `range`.
+    pub fn find(&mut self, range: &KeyRange, leadership: Leadership, now: Instant) -> Found {
+        if let Some(entry) = self.holding(&range.start) {
+            if entry.leadership == leadership {
+                entry.used = now;
+                let changed = entry.changed.iter().filter(|key| range.contains(key));
+                return Found::Block(Arc::clone(&entry.block), changed.cloned().collect());
+            }
+            let stale = entry.block.range.start.clone();
+            self.remove(&stale);
+        }
+        let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
+        Found::Gap(KeyRange::new(
+            range.start.clone(),
+            next.filter(|start| range.contains(start)).unwrap_or(&range.end).clone(),
+        ))
+    }
+
+    /// Keeps a block that was made under `watch`, in place of the blocks that it overlaps. Without room the block is not kept.
+    pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], leadership: Leadership, now: Instant) {
+        let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
+            return;
+        };
+        self.remove_in(&block.range);
+        if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
+            return;
+        }
+        let entry =
+            Entry { block: Arc::clone(block), leadership, changed: BTreeSet::new(), bytes: block.bytes, used: now };
+        self.bytes += entry.bytes;
+        self.entries.insert(block.range.start.clone(), entry);
+        changed.iter().chain(&since).for_each(|key| self.mark(key));
+    }
+
+    /// A batch has been applied, or may have been.
+    pub fn written(&mut self, written: &[Written]) {
+        for written in written {
+            match written {
+                Written::Key(key) => {
+                    self.mark(key);
+                    self.watches.retain(|_, (range, keys)| {
+                        keys.extend(range.contains(key).then(|| key.clone()));
+                        keys.len() <= self.limits.most_changed()
+                    });
+                }
+                Written::Range(range) => {
+                    self.remove_in(range);
+                    self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());
+                }
+            }
+        }
+    }
+
+    fn mark(&mut self, key: &[u8]) {
+        let (most, bytes) = (self.limits.most_changed(), key.len() + KEY_OVERHEAD_BYTES);
+        let has_room = self.bytes + bytes <= self.limits.memory_bytes;
+        let Some(entry) = self.holding(key).filter(|entry| !entry.changed.contains(key)) else { return };
+        if entry.changed.len() < most && has_room {
+            entry.changed.insert(Bytes::copy_from_slice(key));
+            entry.bytes += bytes;
+            self.bytes += bytes;
+        } else {
+            let start = entry.block.range.start.clone();
+            self.remove(&start);
+        }
+    }
+
+    /// Drops all blocks that overlap `range`.
+    pub fn remove_in(&mut self, range: &KeyRange) {
+        let first = self.holding(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
+        let starts = self.entries.range(first..).map(|(start, _)| start);
+        for start in Vec::from_iter(starts.take_while(|start| range.end.is_empty() || **start < range.end).cloned()) {
+            self.remove(&start);
+        }
+    }
+
+    fn remove(&mut self, start: &[u8]) {
+        self.bytes -= self.entries.remove(start).map_or(0, |entry| entry.bytes);
+    }
+
+    /// Evicts the least recently used blocks until `bytes` more fit.
+    fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
+        let fits = |cache: &Self| cache.bytes + bytes <= cache.limits.memory_bytes;
+        if !fits(self) {
+            let idle = self.entries.iter().filter(|(_, entry)| now.since(entry.used) >= PROTECTED_FOR);
+            let mut idle = BTreeSet::from_iter(idle.map(|(start, entry)| (entry.used, start.clone())));
+            while !fits(self)
+                && let Some((_, start)) = idle.pop_first()
+            {
+                self.remove(&start);
+            }
+        }
+        fits(self)
+    }
+}

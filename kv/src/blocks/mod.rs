@@ -1,0 +1,54 @@
+//! Column blocks: what pushed-down scans have decoded, kept in the leader's memory for the next scan. PURE.
+//!
+//! ```text
+//!   block     keys  a b c d e     columns (opaque to kv)     the rows of a key range at the block's timestamp
+//!   changed         . b . . . f                              keys with a lock or a newer version
+//!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
+//! ```
+//!
+//! The first scan of a range builds its blocks. A scan that finds many changed keys folds them into a new block.
+//!
+//! Invariant: for a key that is not among the changed keys, the block has what every later snapshot has.
+//!
+//! - A block counts only in the term and the epoch in which it was built. Then all writes to its range pass this store's kv service.
+//! - A write marks its keys when it has been applied, before its latches and in-memory locks go. No read must see the write earlier.
+//! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
+//! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
+//!
+//! Follower reads, reverse scans and scans with a limit use the row store alone.
+
+mod block;
+mod cache;
+
+pub use block::{Block, Layer, Read};
+pub use cache::{BlockCache, Found, Leadership, Written};
+
+/// Bounds of a store's column blocks.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockLimits {
+    /// Bytes of all blocks; 0 keeps none.
+    pub memory_bytes: usize,
+    /// Rows of a new block at most.
+    pub rows: usize,
+}
+
+impl BlockLimits {
+    /// A block of fewer rows is not kept: the row store reads them about as fast.
+    fn least_rows(self) -> usize {
+        self.rows / 64
+    }
+    /// With more changed keys a scan folds them in. The copy of a block costs about as much as reading that many keys twice.
+    pub(crate) fn fold_above(self) -> usize {
+        (self.rows / 512).max(1)
+    }
+    /// With more changed keys a block is dropped: a new walk over its range is faster.
+    fn most_changed(self) -> usize {
+        (self.rows / 8).max(4)
+    }
+}
+
+impl Default for BlockLimits {
+    fn default() -> Self {
+        BlockLimits { memory_bytes: 256 << 20, rows: 16_384 }
+    }
+}

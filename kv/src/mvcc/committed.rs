@@ -1,0 +1,76 @@
+//! A walk over what is committed at a timestamp. Locks do not stop the walk: their keys are reported. PURE over a snapshot.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proto::{Cf, KeyRange, Timestamp};
+
+use super::{
+    Fault, Reader, Version, WriteKind,
+    scan::{MAX_VISITED, STEPS_BEFORE_SEEK},
+};
+use crate::codec;
+
+/// What a walk has covered.
+pub struct Walked {
+    /// The first part of the asked range.
+    pub range: KeyRange,
+    /// The newest commit that the walk saw. From then on the rows were as they were handed out.
+    pub newest_ts: Timestamp,
+    /// Keys with a lock or with a version above the timestamp, in key order.
+    pub changed: Vec<Bytes>,
+}
+
+impl Reader<'_> {
+    /// Hands the rows that are committed at `ts` to `row`, until `row` returns false. `None`: more than `most_changed` keys are changed.
+    pub fn committed(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        most_changed: usize,
+        mut row: impl FnMut(&[u8], &[u8]) -> Result<bool, Fault>,
+    ) -> Result<Option<Walked>, Fault> {
+        let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
+        let (mut range, mut newest_ts, mut changed) = (range.clone(), Timestamp::ZERO, BTreeSet::new());
+        let (mut key, mut decided, mut steps) = (Vec::new(), false, 0);
+        let (mut stands, mut wants_more, mut visited) = (cursor.seek_to_first()?, true, 0);
+        while stands {
+            let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
+                return Err(Fault::corrupt(cursor.key(), "too short for a versioned key"));
+            };
+            if user != key {
+                if !wants_more || visited >= MAX_VISITED {
+                    range.end = Bytes::copy_from_slice(user);
+                    break;
+                }
+                key.clear();
+                key.extend_from_slice(user);
+                (decided, steps) = (false, 0);
+                if commit_ts > ts && changed.insert(Bytes::copy_from_slice(user)) && changed.len() > most_changed {
+                    return Ok(None);
+                }
+            }
+            if !decided && commit_ts <= ts {
+                let version = Version::decode(user, cursor.value())?;
+                (decided, newest_ts) = (version.kind != WriteKind::Lock, newest_ts.max(commit_ts));
+                if version.kind == WriteKind::Put {
+                    wants_more = row(user, version.value)?;
+                }
+            }
+            (steps, visited) = (steps + 1, visited + 1);
+            stands = match steps > STEPS_BEFORE_SEEK {
+                true if decided => cursor.seek(&codec::behind_versions(&key))?,
+                true if commit_ts > ts => cursor.seek(&codec::versioned(&key, ts))?,
+                _ => cursor.next()?,
+            };
+        }
+        // Rollback records count as well: they cost as much to step over.
+        let (locks, rest) = self.locks_where(&range, 4 * most_changed, |_| true)?;
+        changed.extend(locks.into_iter().map(|lock| lock.key));
+        Ok((rest.is_none() && changed.len() <= most_changed).then(|| Walked {
+            range,
+            newest_ts,
+            changed: Vec::from_iter(changed),
+        }))
+    }
+}

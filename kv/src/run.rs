@@ -1,0 +1,176 @@
+//! Sorted runs: rows in key order, packed into one piece of memory. PURE.
+//!
+//! ```text
+//!   run := row*        row := key length u32 LE ‖ value length u32 LE ‖ key ‖ value        keys ascend strictly
+//! ```
+//!
+//! Bulk loads send runs, and each file of a backup holds one.
+
+use bytes::Bytes;
+
+use crate::Error;
+
+const HEADER_LEN: usize = 8;
+
+/// A sorted run. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Run(Bytes);
+
+/// Rows in any order, on their way to a [`Run`].
+#[derive(Debug, Default)]
+pub struct Rows(Vec<u8>);
+
+/// Takes the first row off `packed`; `None` when no whole row is left.
+fn take_row<'a>(packed: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (key_len, rest) = packed.split_first_chunk()?;
+    let (value_len, rest) = rest.split_first_chunk()?;
+    let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+    let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*value_len) as usize)?;
+    *packed = rest;
+    Some((key, value))
+}
+
+fn rows(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || take_row(&mut packed))
+}
+
+impl Run {
+    /// Checks bytes from the network or from a file.
+    pub fn parse(packed: Bytes) -> Result<Run, &'static str> {
+        let (mut rest, mut last) = (&packed[..], &[][..]);
+        while !rest.is_empty() {
+            let (key, _) = take_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
+            if key <= last {
+                return Err("the keys of a sorted run do not ascend");
+            }
+            last = key;
+        }
+        Ok(Run(packed))
+    }
+
+    /// The packed rows.
+    pub fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    /// Keys and values in key order.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        rows(&self.0)
+    }
+
+    /// The first key; `None` for an empty run.
+    pub fn first_key(&self) -> Option<&[u8]> {
+        self.rows().next().map(|(key, _)| key)
+    }
+
+    /// The last key, found by a walk over all rows.
+    pub fn last_key(&self) -> Option<&[u8]> {
+        self.rows().last().map(|(key, _)| key)
+    }
+
+    /// Cuts before the first row that does not `belong`, given its key and the bytes up to its end. The first row always belongs.
+    pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (Run, Run) {
+        let mut border = 0;
+        for (key, value) in self.rows() {
+            let end = border + HEADER_LEN + key.len() + value.len();
+            if border > 0 && !belongs(key, end) {
+                break;
+            }
+            border = end;
+        }
+        (Run(self.0.slice(..border)), Run(self.0.slice(border..)))
+    }
+}
+
+impl Rows {
+    /// Adds a row. The key is not empty; key and value have less than 4 GiB each.
+    pub fn push(&mut self, key: &[u8], value: &[u8]) {
+        for part in [key, value] {
+            self.0.extend_from_slice(&u32::try_from(part.len()).expect("rows fit into a proposal").to_le_bytes());
+        }
+        self.0.extend_from_slice(key);
+        self.0.extend_from_slice(value);
+    }
+
+    /// No row was added.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Bytes of the packed rows.
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Sorts by key; [`Error::AlreadyExists`] for a key that comes twice.
+    pub fn sort(self) -> Result<Run, Error> {
+        if rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
+            return Ok(Run(self.0.into()));
+        }
+        let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
+        let first = row_at(0).0;
+        let shared = rows(&self.0).fold(first.len(), |shared, (key, _)| shared_len(&first[..shared], key));
+        let mut start = 0;
+        let mut order = Vec::from_iter(rows(&self.0).map(|(key, value)| {
+            let end = start + HEADER_LEN + key.len() + value.len();
+            (abbreviated(&key[shared..]), std::mem::replace(&mut start, end))
+        }));
+        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0)));
+        let (mut sorted, mut last) = (Rows(Vec::with_capacity(self.0.len())), None);
+        for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {
+            if last.replace(key) == Some(key) {
+                return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) });
+            }
+            sorted.push(key, value);
+        }
+        Ok(Run(sorted.0.into()))
+    }
+}
+
+/// Length of the common prefix.
+pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+/// An abbreviated key: the first 16 bytes decide most comparisons without a cache miss.
+fn abbreviated(key: &[u8]) -> u128 {
+    let mut head = [0; 16];
+    let len = key.len().min(head.len());
+    head[..len].copy_from_slice(&key[..len]);
+    u128::from_be_bytes(head)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn sorting_agrees_with_a_map(given in vec((vec(0u8..2, 1..24), vec(any::<u8>(), 0..4)), 0..40)) {
+            let mut rows = Rows::default();
+            given.iter().for_each(|(key, value)| rows.push(key, value));
+            let map = BTreeMap::from_iter(given.iter().map(|(key, value)| (&key[..], &value[..])));
+            match rows.sort() {
+                Ok(run) => {
+                    prop_assert_eq!(map.len(), given.len());
+                    prop_assert_eq!(Vec::from_iter(run.rows()), Vec::from_iter(map));
+                    prop_assert_eq!(Run::parse(run.bytes().clone()), Ok(run));
+                }
+                Err(_) => prop_assert!(map.len() < given.len()),
+            }
+        }
+    }
+
+    #[test]
+    fn torn_and_unsorted_runs_are_refused() {
+        let mut rows = Rows::default();
+        rows.push(b"b", b"1");
+        assert!(Run::parse(Bytes::copy_from_slice(&rows.0[..rows.bytes() - 1])).is_err());
+        rows.push(b"a", b"1");
+        assert!(Run::parse(rows.0.into()).is_err());
+    }
+}

@@ -1,0 +1,89 @@
+//! Scans that read and keep column blocks: the driver of [`crate::blocks`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::{KeyRange, Timestamp, wire::ScanRequest};
+use raftstore::RegionSnapshot;
+
+use super::{
+    Call,
+    read::{page_reply, seen},
+};
+use crate::{
+    Reply,
+    blocks::{Block, BlockCache, Found, Layer, Read},
+    mvcc::{Fault, scan::PageEnd},
+    planted::Planted,
+};
+
+/// A watch of the cache; ends when dropped.
+pub(super) struct Watch<'a> {
+    cache: &'a Mutex<BlockCache>,
+    id: u64,
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        self.cache.lock().unwatch(self.id);
+    }
+}
+
+impl Call<'_> {
+    /// Begins the watch of a scan that can use blocks. Call before the snapshot is taken.
+    pub(super) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<Watch<'_>> {
+        let cache = &*self.inner.blocks;
+        (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
+            .then(|| Watch { cache, id: cache.lock().watch(range) })
+    }
+
+    /// The first page of `range`, from a block. `None`: the row store has to answer.
+    pub(super) fn block_page(
+        &self,
+        watch: &Watch<'_>,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+    ) -> Result<Option<Reply>, Fault> {
+        let Some(scan) = &self.inner.scan else { return Ok(None) };
+        let read = Read { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
+        let (leadership, now) = ((snapshot.region.id, snapshot.region.epoch, snapshot.term), self.inner.clock.now());
+        let offer = |(block, changed): (Block, Vec<Bytes>)| {
+            let block = Arc::new(block);
+            watch.cache.lock().offer(watch.id, &block, &changed, leadership, now);
+            (block, changed)
+        };
+        let limits = watch.cache.lock().limits();
+        let found = watch.cache.lock().find(range, leadership, now);
+        let usable = match found {
+            Found::Gap(gap) => Block::build(&read, &gap, request.pushdown.clone(), limits)?.map(offer),
+            Found::Block(block, _) if block.ts > read.ts => None,
+            Found::Block(block, changed) => {
+                match scan.widen(&block.spec, &request.pushdown).map_err(Fault::Pushdown)? {
+                    Some(wider) => Block::build(&read, &block.range, wider, limits)?.map(offer),
+                    None if self.inner.plant.has(Planted::StaleBlock) => Some((block, Vec::new())),
+                    None => Some((block, changed)),
+                }
+            }
+        };
+        let Some((block, mut changed)) = usable else { return Ok(None) };
+        // A block that was built again may end before the range begins.
+        let Some(part) = block.range.intersect(range) else { return Ok(None) };
+        changed.retain(|key| part.contains(key));
+        let layer = match Layer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {
+            Ok(Some(layer)) => layer,
+            Ok(None) => {
+                watch.cache.lock().remove_in(&part);
+                return Ok(None);
+            }
+            Err(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
+        };
+        let (chunk, rows) = block.page(&read, &part, &request.pushdown, &layer)?;
+        if part == block.range && changed.len() > limits.fold_above() {
+            offer(block.fold(&read, &layer)?);
+        }
+        let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
+        Ok(Some(Reply { chunk: Some(chunk), ..page_reply(end, rows, Vec::new()) }))
+    }
+}

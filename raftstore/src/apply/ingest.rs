@@ -1,0 +1,31 @@
+//! Entries with sorted files. The engine ingests a file outside of its batches, and durably at once.
+//!
+//! All earlier entries are made durable first. After a crash the state is then ahead of its applied index by this entry's files at most.
+//! The entry is committed, so the replica applies the entry again, with the same result.
+
+use proto::Region;
+
+use super::Round;
+use crate::{engine::EngineError, log::Position};
+
+impl Round<'_> {
+    /// Ingests the files of the entry whose operations begin at `first_op`. `previous` is the task's entry before.
+    pub(super) fn ingest(
+        &mut self,
+        region: &Region,
+        previous: Option<Position>,
+        first_op: usize,
+    ) -> Result<(), EngineError> {
+        if self.files.is_empty() {
+            return Ok(());
+        }
+        let own = self.ops.split_off(first_op);
+        if let Some(position) = previous {
+            self.note_applied(region, position);
+        }
+        self.write_so_far()?;
+        self.engine.sync()?;
+        self.ops = own;
+        self.files.drain(..).try_for_each(|(cf, file)| self.engine.ingest_file(cf, file))
+    }
+}

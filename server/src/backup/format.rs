@@ -1,0 +1,166 @@
+//! The files of a backup. PURE.
+//!
+//! ```text
+//!   manifests/ID.json     { "sha256": of the compact JSON of "manifest", "manifest": Manifest }     ID has 20 digits
+//!   files/SHA256.zst      one Zstandard frame with one sorted run (kv/src/run.rs), named by its checksum
+//! ```
+
+use std::io::Read;
+
+use anyhow::{Context, anyhow, ensure};
+use kv::Run;
+use proto::wire::BackupFile;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// The version of the manifest and of its files.
+pub const FORMAT: u32 = 1;
+/// Zstandard's fastest standard level: a backup shares the processors with clients.
+const LEVEL: i32 = 1;
+/// No run is larger. Runs of rows have about 16 MiB, but the catalog is one run.
+const RUN_BYTES_MAX: u64 = 256 << 20;
+
+/// One backup. Needs no other manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// [`FORMAT`].
+    pub format: u32,
+    /// The snapshot's timestamp.
+    pub id: u64,
+    /// The id of the cluster that was backed up.
+    pub cluster: u64,
+    /// Above all ids of PD in the snapshot.
+    pub next_id: u64,
+    /// The system tables.
+    pub catalog: FileEntry,
+    /// Rows and index entries, in key order.
+    pub files: Vec<FileEntry>,
+}
+
+/// A file as the manifest lists it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileEntry {
+    /// Where the file's range starts, at or before its first key.
+    #[serde(with = "hex_text")]
+    pub start: Vec<u8>,
+    /// Keys in the file.
+    pub rows: u64,
+    /// Bytes of the run.
+    pub run_bytes: u64,
+    /// Bytes of the file.
+    pub bytes: u64,
+    /// Of the file.
+    #[serde(with = "hex_text")]
+    pub sha256: Vec<u8>,
+}
+
+mod hex_text {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&hex::encode(bytes))
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        hex::decode(String::deserialize(from)?).map_err(D::Error::custom)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed<M> {
+    sha256: String,
+    manifest: M,
+}
+
+impl Manifest {
+    /// The catalog's file, then the others.
+    pub fn all_files(&self) -> impl Iterator<Item = &FileEntry> {
+        std::iter::once(&self.catalog).chain(&self.files)
+    }
+
+    fn checksum(&self) -> anyhow::Result<String> {
+        Ok(hex::encode(Sha256::digest(serde_json::to_vec(self)?)))
+    }
+
+    /// The content of the manifest's file.
+    pub fn encode(&self) -> anyhow::Result<Vec<u8>> {
+        Ok(serde_json::to_vec_pretty(&Sealed { sha256: self.checksum()?, manifest: self })?)
+    }
+
+    /// The reverse. Fails for another format and for a wrong checksum.
+    pub fn decode(bytes: &[u8]) -> anyhow::Result<Manifest> {
+        let sealed: Sealed<serde_json::Value> = serde_json::from_slice(bytes).context("the manifest is damaged")?;
+        let format = &sealed.manifest["format"];
+        ensure!(*format == FORMAT, "the manifest has format {format}, and this build reads format {FORMAT}");
+        let manifest: Manifest = serde_json::from_value(sealed.manifest).context("the manifest is damaged")?;
+        ensure!(manifest.checksum()? == sealed.sha256, "the manifest is damaged: its checksum is wrong");
+        Ok(manifest)
+    }
+}
+
+impl FileEntry {
+    /// For a file whose range starts at `start`.
+    pub fn of(start: &[u8], file: &BackupFile) -> FileEntry {
+        let (bytes, sha256) = (file.content.len() as u64, Sha256::digest(&file.content).to_vec());
+        FileEntry { start: start.to_vec(), rows: file.rows, run_bytes: file.run_bytes, bytes, sha256 }
+    }
+
+    /// The file's path below the backup's place.
+    pub fn path(&self) -> String {
+        format!("files/{}.zst", hex::encode(&self.sha256))
+    }
+
+    /// Whether this is the file's content.
+    pub fn matches(&self, content: &[u8]) -> bool {
+        Sha256::digest(content)[..] == self.sha256
+    }
+}
+
+/// The file of a run.
+pub fn pack(run: &Run) -> std::io::Result<BackupFile> {
+    let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
+    // The frame's own checksum also covers the way between a node and the command.
+    compressor.include_checksum(true)?;
+    Ok(BackupFile {
+        content: compressor.compress(run.bytes())?.into(),
+        rows: run.rows().count() as u64,
+        run_bytes: run.bytes().len() as u64,
+    })
+}
+
+/// The run of a file.
+pub fn unpack(content: &[u8]) -> anyhow::Result<Run> {
+    let mut run = Vec::new();
+    zstd::Decoder::with_buffer(content)?.take(RUN_BYTES_MAX).read_to_end(&mut run)?;
+    ensure!((run.len() as u64) < RUN_BYTES_MAX, "a file of the backup is too large");
+    Run::parse(run.into()).map_err(|reason| anyhow!(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_and_newer_formats_are_noticed() {
+        let mut rows = kv::Rows::default();
+        rows.push(b"key", b"value");
+        let run = rows.sort().unwrap();
+        let file = pack(&run).unwrap();
+        assert_eq!(unpack(&file.content).unwrap(), run);
+        assert!(unpack(&file.content[..file.content.len() - 1]).is_err());
+
+        let entry = FileEntry::of(b"k", &file);
+        let manifest = Manifest {
+            format: FORMAT,
+            id: 7,
+            cluster: u64::MAX,
+            next_id: 9,
+            catalog: entry.clone(),
+            files: vec![entry],
+        };
+        let text = String::from_utf8(manifest.encode().unwrap()).unwrap();
+        assert_eq!(Manifest::decode(text.as_bytes()).unwrap(), manifest);
+        let refusal = |from, to| Manifest::decode(text.replace(from, to).as_bytes()).unwrap_err().to_string();
+        assert!(refusal("\"next_id\": 9", "\"next_id\": 8").contains("checksum"));
+        assert!(refusal("\"format\": 1", "\"format\": 2").contains("format 2"));
+    }
+}

@@ -1,0 +1,118 @@
+//! The nodes of a cluster as a long command calls them: the region's leader first, and another node when a call fails.
+
+use std::{
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
+
+use anyhow::bail;
+use bytes::Bytes;
+use kv::{Clock, MonotonicClock};
+use proto::{
+    KeyRange,
+    wire::{ClusterStatusResponse, RegionStatus, ScanRegionsRequest, StoreState},
+};
+use tonic::{Code, Response, Status, transport::Channel};
+
+use crate::{
+    clock::SystemClock,
+    rpc::{
+        MESSAGE_BYTES_MAX,
+        channels::{Channels, reason},
+        stubs::{admin_client::AdminClient, backup_client::BackupClient},
+    },
+};
+
+/// A call is repeated for so long. Elections and restarts fit in, and the backup's hold lasts longer.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// Between two attempts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+struct Node {
+    /// 0 for the endpoint that the user named.
+    store: u64,
+    channel: Channel,
+    /// Failed calls since the last success.
+    failures: AtomicU32,
+}
+
+/// Connections to all nodes.
+pub struct Nodes {
+    /// The cluster's id.
+    pub(super) cluster: u64,
+    all: Vec<Node>,
+}
+
+pub(super) fn service(channel: Channel) -> BackupClient<Channel> {
+    BackupClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+impl Nodes {
+    /// `endpoint` has answered with `status`. The command also works if only that endpoint can be reached.
+    pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
+        let stores = status
+            .stores
+            .iter()
+            .filter_map(|status| status.store.as_ref())
+            .filter(|store| store.state() != StoreState::Removed);
+        let addresses = [(0, endpoint)].into_iter().chain(stores.map(|store| (store.id, store.address.as_str())));
+        let node = |(store, address): (u64, &str)| {
+            Ok(Node { store, channel: channels.to(&address.into())?, failures: AtomicU32::new(0) })
+        };
+        Ok(Nodes { cluster: status.cluster_id, all: addresses.map(node).collect::<anyhow::Result<_>>()? })
+    }
+
+    /// The Backup service of every node. The named endpoint's node may come twice.
+    pub(super) fn each(&self) -> impl Iterator<Item = BackupClient<Channel>> {
+        self.all.iter().map(|node| service(node.channel.clone()))
+    }
+
+    /// Calls until a node answers or refuses for good. Among nodes that work, the store `near` is preferred.
+    pub(super) async fn call<T>(
+        &self,
+        near: Option<u64>,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> anyhow::Result<T> {
+        let deadline = SystemClock.now() + PATIENCE;
+        loop {
+            let best =
+                self.all.iter().min_by_key(|node| (node.failures.load(Ordering::Relaxed), Some(node.store) != near));
+            let node = best.expect("the endpoint is there");
+            let status = match tokio::time::timeout(PATIENCE, call(node.channel.clone())).await {
+                Ok(Ok(response)) => {
+                    node.failures.store(0, Ordering::Relaxed);
+                    return Ok(response.into_inner());
+                }
+                Ok(Err(status)) => status,
+                Err(_) => Status::deadline_exceeded("no answer"),
+            };
+            if [
+                Code::FailedPrecondition,
+                Code::InvalidArgument,
+                Code::PermissionDenied,
+                Code::Unimplemented,
+                Code::OutOfRange,
+            ]
+            .contains(&status.code())
+            {
+                bail!("{}", status.message());
+            }
+            if SystemClock.now() >= deadline {
+                bail!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
+            }
+            node.failures.fetch_add(1, Ordering::Relaxed);
+            SystemClock.sleep(PAUSE).await;
+        }
+    }
+
+    /// The first regions from `start` on, as far as PD knows them; `limit` 0: a whole page.
+    pub(super) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
+        let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
+        Ok(self.call(None, async |node| AdminClient::new(node).list_regions(request.clone()).await).await?.regions)
+    }
+
+    /// The store that leads the region of a key.
+    pub(super) async fn leader_of(&self, key: &[u8]) -> anyhow::Result<Option<u64>> {
+        Ok(self.regions(key, 1).await?.first().and_then(|region| region.leader).map(|leader| leader.store_id))
+    }
+}

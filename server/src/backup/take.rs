@@ -1,0 +1,171 @@
+//! Taking a backup.
+
+use std::{cell::Cell, collections::BTreeSet, convert::Infallible, time::Duration};
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, future::join_all, stream};
+use kv::{Clock, MonotonicClock};
+use proto::{
+    KeyRange,
+    wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
+};
+use tokio::time::timeout;
+
+use super::{
+    Nodes, Storage,
+    format::{FORMAT, FileEntry, Manifest},
+    nodes::service,
+};
+use crate::clock::SystemClock;
+
+/// Ranges that are exported at once.
+const WORKERS: usize = 2;
+/// While clients are busy, a worker rests so many times as long as its last export took.
+const REST_FACTOR: u32 = 9;
+/// A longer export has waited for a lock or for an election, and earns no longer rest.
+const WORK_MAX: Duration = Duration::from_millis(400);
+/// Between two looks at the clients' activity.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The clients of a node are busy from so many statements between two looks on.
+const BUSY_STATEMENTS: u64 = 25;
+/// Between two renewals of the hold: a sixth of its term.
+const RENEW_EVERY: Duration = Duration::from_secs(sql::backup::hold::TERM.as_secs() / 6);
+/// A node that does not renew in this time is skipped.
+const RENEW_PATIENCE: Duration = Duration::from_secs(3);
+
+struct Taking<'a> {
+    nodes: &'a Nodes,
+    storage: &'a Storage,
+    hold: BackupHold,
+    busy: Cell<bool>,
+    written: Cell<u64>,
+}
+
+/// Backs the cluster up. Returns the manifest, and the bytes of the files that the storage did not have yet. `full_speed` takes no rests.
+pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow::Result<(Manifest, u64)> {
+    let borders = borders(nodes, storage).await?;
+    let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
+    let hold = begun.hold.context("the node has named no snapshot")?;
+    let taking = Taking { nodes, storage, hold, busy: Cell::new(false), written: Cell::new(0) };
+    let taken = tokio::select! {
+        taken = taking.run(begun, &borders) => taken,
+        never = taking.keep_hold() => match never {},
+        never = taking.watch_clients(), if !full_speed => match never {},
+    };
+    // A hold that is not released lapses by itself.
+    let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
+    Ok((taken?, taking.written.get()))
+}
+
+/// Where the last backup of this cluster has cut its files. Without one, the borders of regions.
+async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<Bytes>> {
+    if let Some(id) = storage.ids().await?.pop()
+        && let Ok(last) = storage.manifest(Some(id)).await
+        && last.cluster == nodes.cluster
+    {
+        return Ok(last.files.into_iter().map(|file| file.start.into()).collect());
+    }
+    let mut borders = BTreeSet::<Bytes>::new();
+    loop {
+        let (known, page) = (borders.len(), nodes.regions(borders.last().map_or(&[], |last| last), 0).await?);
+        borders.extend(
+            page.into_iter().filter_map(|status| Some(proto::Region::try_from(status.region?).ok()?.range.start)),
+        );
+        if borders.len() == known {
+            return Ok(borders);
+        }
+    }
+}
+
+fn cut(mut range: KeyRange, borders: &BTreeSet<Bytes>) -> Vec<KeyRange> {
+    let mut pieces = Vec::new();
+    for border in borders {
+        if *border > range.start && range.contains(border) {
+            pieces.push(KeyRange::new(std::mem::replace(&mut range.start, border.clone()), border.clone()));
+        }
+    }
+    pieces.push(range);
+    pieces
+}
+
+impl Taking<'_> {
+    async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
+        let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
+        let pieces = stream::iter(begun.ranges.into_iter().flat_map(|range| cut(range.into(), borders)));
+        let mut files: Vec<FileEntry> =
+            pieces.map(|piece| self.export(piece)).buffer_unordered(WORKERS).try_concat().await?;
+        files.sort_by(|a, b| a.start.cmp(&b.start));
+        // The proof that no dropped table has lost its rows meanwhile.
+        self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
+        let manifest = Manifest {
+            format: FORMAT,
+            id: self.hold.ts,
+            cluster: self.nodes.cluster,
+            next_id: begun.next_id,
+            catalog,
+            files,
+        };
+        self.storage.put_manifest(&manifest).await?;
+        Ok(manifest)
+    }
+
+    async fn export(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
+        let mut files = Vec::new();
+        while !range.start.is_empty() {
+            let (leader, began) = (self.nodes.leader_of(&range.start).await?, SystemClock.now());
+            let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
+            let exported = self.nodes.call(leader, async |node| service(node).export(request.clone()).await).await?;
+            let (file, work) = (exported.file.context("the node has sent no file")?, SystemClock.now().since(began));
+            if file.rows > 0 {
+                files.push(self.store(&range.start, file).await?);
+            }
+            if self.busy.get() {
+                SystemClock.sleep(work.min(WORK_MAX) * REST_FACTOR).await;
+            }
+            range.start = exported.resume_key;
+        }
+        Ok(files)
+    }
+
+    async fn store(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
+        let entry = FileEntry::of(start, &file);
+        let written = self.storage.put_file(&entry, file.content).await?;
+        self.written.update(|before| before + written);
+        Ok(entry)
+    }
+
+    /// Has every node keep the snapshot, so that the snapshot survives the death of any node.
+    async fn keep_hold(&self) -> Infallible {
+        loop {
+            for mut node in self.nodes.each() {
+                // Only the last renewal, in `run`, has to succeed.
+                let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
+            }
+            SystemClock.sleep(RENEW_EVERY).await;
+        }
+    }
+
+    async fn watch_clients(&self) -> Infallible {
+        let mut before = Vec::new();
+        loop {
+            let counts = join_all(self.nodes.each().map(|mut node| async move {
+                Some(
+                    timeout(LOOK_EVERY, node.activity(ActivityRequest {}))
+                        .await
+                        .ok()?
+                        .ok()?
+                        .into_inner()
+                        .sql_statements,
+                )
+            }))
+            .await;
+            let is_busy = |(now, before): (&Option<u64>, &Option<u64>)| {
+                now.zip(*before).is_some_and(|(now, before)| now >= before + BUSY_STATEMENTS)
+            };
+            self.busy.set(counts.iter().zip(&before).any(is_busy));
+            before = counts;
+            SystemClock.sleep(LOOK_EVERY).await;
+        }
+    }
+}

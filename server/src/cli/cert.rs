@@ -1,0 +1,132 @@
+//! `flaredb cert`: a certificate authority for one cluster.
+
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use crate::tls::{TlsFiles, authority::Pair, certificate::CertificateRole};
+
+const CA_DAYS: u16 = 3650;
+const LEAF_DAYS: u16 = 730;
+
+/// Flags and verbs of `flaredb cert`.
+#[derive(Args, Debug)]
+pub struct CertOptions {
+    /// Where the new files go, with a copy of ca.crt. Made when missing.
+    #[arg(long, value_name = "DIR", default_value = "certs", global = true)]
+    certs_dir: PathBuf,
+    /// Where ca.crt and ca.key are. No node needs ca.key [default: --certs-dir]
+    #[arg(long, value_name = "DIR", global = true)]
+    ca_dir: Option<PathBuf>,
+    /// Days of validity [default: 3650 for the CA, otherwise 730]
+    #[arg(long, global = true, value_parser = clap::value_parser!(u16).range(1..))]
+    days: Option<u16>,
+    /// Replaces a node or client certificate, to renew it. A running node takes the new files by itself.
+    #[arg(long, global = true)]
+    overwrite: bool,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Writes ca.crt and ca.key.
+    #[command(name = "create-ca")]
+    Ca,
+    /// Writes node.crt and node.key.
+    #[command(name = "create-node")]
+    Node {
+        /// All names and IP addresses by which nodes and clients reach the node, without ports.
+        #[arg(required = true)]
+        hosts: Vec<String>,
+    },
+    /// Writes client.NAME.crt and client.NAME.key.
+    #[command(name = "create-client")]
+    Client {
+        /// The SQL role that the certificate stands for.
+        name: String,
+        /// The certificate also allows ctl, backup and restore.
+        #[arg(long)]
+        admin: bool,
+    },
+}
+
+/// Writes the files and names them.
+pub fn run(options: CertOptions) -> anyhow::Result<()> {
+    let ca = TlsFiles::in_dir(options.ca_dir.as_ref().unwrap_or(&options.certs_dir), "ca");
+    let (role, name, hosts, stem) = match &options.verb {
+        Verb::Ca => {
+            ensure!(
+                !ca.certificate.exists() && !ca.key.exists(),
+                "{} or its key exists already; a CA is never overwritten",
+                ca.certificate.display()
+            );
+            return write_pair(&ca, &Pair::authority(options.days.unwrap_or(CA_DAYS))?);
+        }
+        Verb::Node { hosts } => (CertificateRole::Node, "node", &hosts[..], "node".to_owned()),
+        Verb::Client { name, admin } => (
+            if *admin { CertificateRole::Admin } else { CertificateRole::Client },
+            name.as_str(),
+            &[][..],
+            format!("client.{name}"),
+        ),
+    };
+    ensure!((1..64).contains(&name.len()) && !name.contains('/'), "a name has 1 to 63 bytes and no slash");
+    for host in hosts {
+        ensure!(
+            ServerName::try_from(host.trim_start_matches("*.")).is_ok(),
+            "{host:?} is neither a host name nor an IP address"
+        );
+    }
+    let read = |path: &Path| {
+        fs::read_to_string(path)
+            .with_context(|| format!("{} cannot be read (flaredb cert create-ca writes it)", path.display()))
+    };
+    let authority = Pair { certificate: read(&ca.certificate)?, key: read(&ca.key)? };
+    let files = TlsFiles::in_dir(&options.certs_dir, &stem);
+    ensure!(
+        options.overwrite || !files.certificate.exists(),
+        "{} exists already; --overwrite replaces it",
+        files.certificate.display()
+    );
+    let issued = authority.issue(role, name, hosts, options.days.unwrap_or(LEAF_DAYS))?;
+    if let Some(roots) = &files.ca {
+        if !roots.exists() {
+            write(roots, &authority.certificate, 0o644)?;
+        }
+        ensure!(
+            read(roots)?.contains(authority.certificate.trim()),
+            "{} does not have this CA; append {} to it first",
+            roots.display(),
+            ca.certificate.display()
+        );
+    }
+    write_pair(&files, &issued)
+}
+
+fn write_pair(files: &TlsFiles, pair: &Pair) -> anyhow::Result<()> {
+    write(&files.key, &pair.key, 0o600)?;
+    write(&files.certificate, &pair.certificate, 0o644)
+}
+
+/// By a rename, so that a running node never reads half a file.
+fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let written = || {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let partial = path.with_extension(uuid::Uuid::new_v4().to_string());
+        let mut file = fs::File::options().write(true).create_new(true).mode(mode).open(&partial)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(partial, path)
+    };
+    written().with_context(|| format!("{} cannot be written", path.display()))?;
+    println!("{}", path.display());
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! `ctl login`: the way in when no SQL login works.
+
+use std::io::IsTerminal;
+
+use anyhow::ensure;
+use clap::Subcommand;
+use proto::wire::{ResetLoginRulesRequest, SetPasswordRequest};
+use serde_json::json;
+
+use super::{Client, said};
+use crate::cli::output::{Output, Table};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum LoginVerb {
+    /// Gives a role LOGIN and a password without expiry. Asks for the password, or reads one line of standard input.
+    SetPassword {
+        /// An existing role, such as postgres.
+        role: String,
+    },
+    /// Brings the default login rules back, as ALTER SYSTEM RESET hba does.
+    ResetRules,
+}
+
+pub(super) async fn run(client: &mut Client, verb: &LoginVerb, output: Output) -> anyhow::Result<String> {
+    let outcome = match verb {
+        LoginVerb::SetPassword { role } => {
+            let verifier = postgres_protocol::password::scram_sha_256(password()?.as_bytes());
+            client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(said)?;
+            format!("{role} has the new password")
+        }
+        LoginVerb::ResetRules => {
+            client.reset_login_rules(ResetLoginRulesRequest {}).await.map_err(said)?;
+            "the default login rules hold".to_owned()
+        }
+    };
+    let mut table = Table::new(&["outcome"]);
+    table.row(vec![json!(outcome)]);
+    Ok(table.render_one(output))
+}
+
+fn password() -> anyhow::Result<String> {
+    let password = if std::io::stdin().is_terminal() {
+        let first = rpassword::prompt_password("New password: ")?;
+        ensure!(first == rpassword::prompt_password("Again: ")?, "the two passwords differ");
+        first
+    } else {
+        std::io::stdin().lines().next().transpose()?.unwrap_or_default()
+    };
+    ensure!(!password.is_empty(), "the password is empty");
+    Ok(password)
+}

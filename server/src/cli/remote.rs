@@ -1,0 +1,93 @@
+//! How a command reaches a running cluster, and what the command says when the endpoint is something else.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Context;
+use clap::Args;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+use tonic::Status;
+
+use crate::{
+    config::DEFAULT_LISTEN,
+    rpc::channels::{Channels, reason, was_never_sent},
+    tls::{Tls, TlsFiles},
+};
+
+/// PostgreSQL's SSLRequest. Each port of a node answers these bytes in another way.
+const PROBE: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+/// The record type of a TLS alert.
+const TLS_ALERT: u8 = 0x15;
+/// How long the answer to the probe may take.
+const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Flags of every command that calls a node.
+#[derive(Args, Debug)]
+pub struct Remote {
+    /// Any node's gRPC address, the one of its --listen.
+    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_LISTEN, global = true)]
+    pub endpoint: String,
+    /// For a cluster with TLS: the directory with ca.crt and the command's own certificate.
+    #[arg(long, value_name = "DIR", global = true)]
+    certs_dir: Option<PathBuf>,
+    /// Shows client.NAME.crt [default: client.admin.crt, or node.crt where that is missing]
+    #[arg(long, value_name = "NAME", global = true)]
+    cert_name: Option<String>,
+}
+
+/// A call has failed below gRPC: no connection, or another protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct NoAnswer(String);
+
+/// A status as one line for people.
+pub fn said(status: Status) -> anyhow::Error {
+    match std::error::Error::source(&status) {
+        _ if was_never_sent(&status) => NoAnswer(format!("no node answers there ({})", reason(&status))).into(),
+        Some(_) => NoAnswer(reason(&status)).into(),
+        None => anyhow::anyhow!("{}", status.message()),
+    }
+}
+
+impl Remote {
+    /// Connections with the command's certificate.
+    pub fn channels(&self) -> anyhow::Result<Channels> {
+        let Some(dir) = &self.certs_dir else { return Ok(Channels::default()) };
+        let (client, node) = (
+            TlsFiles::in_dir(dir, &format!("client.{}", self.cert_name.as_deref().unwrap_or("admin"))),
+            TlsFiles::in_dir(dir, "node"),
+        );
+        let is_node = self.cert_name.is_none() && !client.certificate.exists() && node.certificate.exists();
+        Ok(Channels::new(Some(Tls::open(if is_node { node } else { client }).context("--certs-dir")?)))
+    }
+
+    /// The user's mistake, if `error` comes from the wrong port or from TLS on one side only.
+    pub async fn mistake(&self, error: &anyhow::Error) -> Option<&'static str> {
+        error.downcast_ref::<NoAnswer>()?;
+        let probe = async {
+            let mut stream = TcpStream::connect(&self.endpoint).await?;
+            stream.write_all(&PROBE).await?;
+            stream.read_u8().await
+        };
+        match (tokio::time::timeout(PROBE_PATIENCE, probe).await.ok()?.ok()?, &self.certs_dir) {
+            (b'S' | b'N', _) => Some("this is a SQL port; --endpoint takes the address of the node's --listen"),
+            (b'H', _) => Some("this is an HTTP port; --endpoint takes the address of the node's --listen"),
+            (TLS_ALERT, None) => Some("this node demands TLS; name the certificates with --certs-dir"),
+            (0, Some(_)) => Some("this node runs without TLS; leave --certs-dir out"),
+            _ => None,
+        }
+    }
+
+    /// The error as the user gets it.
+    pub async fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        self.mistake(&error).await.map_or(error, anyhow::Error::msg).context(format!("asking {}", self.endpoint))
+    }
+}
+
+/// Runs a command that calls nodes, and prints its answer.
+pub fn print(answer: impl Future<Output = anyhow::Result<String>>) -> anyhow::Result<()> {
+    print!("{}", tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(answer)?);
+    Ok(())
+}

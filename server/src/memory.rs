@@ -1,0 +1,190 @@
+//! `--memory`: one limit for the process, and its shares.
+//!
+//! | share | of the limit | beyond it |
+//! |---|---|---|
+//! | sorts, aggregates, joins | 1/4 | spill to disk, or 53200 |
+//! | column blocks | 1/4 | scans read the row store |
+//! | RocksDB's block cache | 1/8 | eviction |
+//! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
+//! | long messages of clients | 1/8 | 53200 |
+//!
+//! Sessions, locks, write buffers and the row engine use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
+
+use std::{
+    ffi::{CStr, c_void},
+    fs,
+    ptr::null_mut,
+    str::FromStr,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use node::Node;
+use parking_lot::Mutex;
+use raftstore::engine::rocks::RocksOptions;
+use serde::Deserialize;
+
+/// Below this the fixed needs of a node leave nothing to share.
+const LEAST_BYTES: usize = 512 << 20;
+/// Growing transactions are refused from so many eighths of the limit on. The rest is for what grows between two checks.
+const REFUSE_AT_EIGHTHS: usize = 7;
+
+/// The memory of one process, in bytes, and the number of nodes that share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Budget {
+    bytes: usize,
+    nodes: usize,
+}
+
+impl FromStr for Budget {
+    type Err = String;
+
+    /// A number with MiB, GiB or TiB. MB, GB, M and G mean the same, as in PostgreSQL.
+    fn from_str(text: &str) -> Result<Budget, String> {
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
+            "m" | "mb" | "mib" => 20,
+            "g" | "gb" | "gib" => 30,
+            "t" | "tb" | "tib" => 40,
+            _ => return Err("memory needs a unit, as in 900MiB or 4GiB".into()),
+        };
+        let bytes =
+            (number.trim().parse::<f64>().map_err(|error| error.to_string())? * (1u64 << shift) as f64) as usize;
+        if (LEAST_BYTES..=1 << 46).contains(&bytes) {
+            Ok(Budget { bytes, nodes: 1 })
+        } else {
+            Err("memory must be between 512MiB and 64TiB".into())
+        }
+    }
+}
+
+impl TryFrom<String> for Budget {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Budget, String> {
+        text.parse()
+    }
+}
+
+impl Default for Budget {
+    /// A quarter of the machine's memory, but 2 GiB if the machine has them to spare. A container's limit counts as the machine's memory.
+    fn default() -> Budget {
+        let machine = rustix::system::sysinfo();
+        let container = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+        let limits = container.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
+        let all = limits.fold(machine.totalram as usize * machine.mem_unit as usize, usize::min);
+        Budget { bytes: (all / 4).max((all / 4 * 3).min(2 << 30)).max(LEAST_BYTES), nodes: 1 }
+    }
+}
+
+impl Budget {
+    /// The same limit for a process with several nodes.
+    pub fn shared_by(self, nodes: usize) -> Budget {
+        Budget { nodes, ..self }
+    }
+    /// The limit, in bytes.
+    pub fn bytes(self) -> usize {
+        self.bytes
+    }
+    /// Bytes for the sorts, aggregates and joins of the process.
+    pub fn queries(self) -> usize {
+        self.bytes / 4
+    }
+    /// For one node.
+    pub fn blocks(self) -> kv::BlockLimits {
+        kv::BlockLimits { memory_bytes: self.bytes / 4 / self.nodes, ..Default::default() }
+    }
+    /// For one node.
+    pub fn rocks(self) -> RocksOptions {
+        let (own, default) = (self.bytes / self.nodes, RocksOptions::default());
+        RocksOptions { block_cache_bytes: own / 8, memtable_bytes: default.memtable_bytes.min(own / 32), ..default }
+    }
+    /// Bytes for the long messages of one node's clients.
+    pub fn messages(self) -> usize {
+        self.bytes / 8 / self.nodes
+    }
+
+    /// From now on growing transactions get 53200 near the limit, after `node` has dropped its column blocks.
+    pub fn enforce(self, node: &Arc<Node>) {
+        PROCESS.refuse_at.store(self.bytes / 8 * REFUSE_AT_EIGHTHS, Ordering::Relaxed);
+        PROCESS.nodes.lock().push(Arc::downgrade(node));
+        sql::memory::measure_with(&PROCESS);
+    }
+}
+
+struct Process {
+    refuse_at: AtomicUsize,
+    nodes: Mutex<Vec<Weak<Node>>>,
+}
+
+static PROCESS: Process = Process { refuse_at: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
+
+/// Resident bytes of the process, without pages of files such as the binary. 0 without `/proc`.
+pub fn resident_bytes() -> usize {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim_end_matches("kB").trim().parse().ok());
+    kib.unwrap_or(0usize) << 10
+}
+
+impl sql::memory::Meter for Process {
+    #[allow(unsafe_code)]
+    fn thread_bytes(&self) -> i64 {
+        thread_local! {
+            static COUNTERS: Option<(*const u64, *const u64)> = thread_counter(c"thread.allocatedp").zip(thread_counter(c"thread.deallocatedp"));
+        }
+        // SAFETY: jemalloc keeps both counters for the life of this thread, and only this thread writes them.
+        COUNTERS.with(|counters| {
+            counters
+                .map_or(0, |(taken, freed)| unsafe { taken.read_volatile().wrapping_sub(freed.read_volatile()) as i64 })
+        })
+    }
+
+    fn lacks(&self, more: usize) -> bool {
+        let Some(room) = self.refuse_at.load(Ordering::Relaxed).checked_sub(more) else { return true };
+        let lacks_after_purge = || {
+            purge();
+            resident_bytes() > room
+        };
+        if resident_bytes() <= room || !lacks_after_purge() {
+            return false;
+        }
+        for node in self.nodes.lock().iter().filter_map(Weak::upgrade) {
+            node.kv_service().into_iter().for_each(kv::Service::drop_blocks);
+        }
+        lacks_after_purge()
+    }
+}
+
+/// One of jemalloc's counters for this thread. The crate `tikv-jemalloc-ctl` has them only with the statistics that slow every allocation.
+#[allow(unsafe_code)]
+fn thread_counter(name: &CStr) -> Option<*const u64> {
+    let (mut counter, mut size) = (std::ptr::null::<u64>(), size_of::<*const u64>());
+    // SAFETY: jemalloc writes `size` bytes at most, and the value of both names is a pointer.
+    let failed = unsafe {
+        tikv_jemalloc_sys::mallctl(name.as_ptr(), (&raw mut counter).cast::<c_void>(), &mut size, null_mut(), 0)
+    };
+    (failed == 0).then_some(counter)
+}
+
+/// Has jemalloc give the free pages of all arenas back to the system.
+#[allow(unsafe_code)]
+fn purge() {
+    // SAFETY: the command takes and returns no value. 4096 is MALLCTL_ARENAS_ALL.
+    unsafe { tikv_jemalloc_sys::mallctl(c"arena.4096.purge".as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_need_a_unit_and_a_sane_value() {
+        assert_eq!("1.5GiB".parse::<Budget>().map(Budget::bytes), Ok(1536 << 20));
+        for wrong in ["4096", "1MiB", "-1G", "GiB", "1e30G"] {
+            assert!(wrong.parse::<Budget>().is_err(), "{wrong}");
+        }
+    }
+}

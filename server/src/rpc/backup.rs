@@ -1,0 +1,78 @@
+//! The Backup service: files on the wire, sorted runs towards `sql::backup`.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use kv::Run;
+use proto::{
+    Timestamp,
+    wire::{
+        ActivityRequest, ActivityResponse, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse,
+        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, RestoreRequest,
+    },
+};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::{
+    services::{Answer, Services, done, sql_status},
+    stubs::backup_server::Backup,
+};
+use crate::{backup::format, clock::on_thread};
+
+async fn packed(run: Run) -> Result<Option<BackupFile>, Status> {
+    on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
+}
+
+async fn unpacked(content: Bytes) -> Result<Run, Status> {
+    on_thread(move || format::unpack(&content)).await.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+#[async_trait]
+impl Backup for Services {
+    async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> Answer<BeginBackupResponse> {
+        let contents = self.gateway()?.begin_backup().await.map_err(sql_status)?;
+        tracing::info!(backup = contents.ts.0, "a backup begins");
+        Ok(Response::new(BeginBackupResponse {
+            hold: Some(BackupHold { id: contents.hold, ts: contents.ts.0 }),
+            next_id: contents.next_id,
+            catalog: packed(contents.catalog).await?,
+            ranges: contents.ranges.iter().map(Into::into).collect(),
+        }))
+    }
+    async fn renew_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
+        let BackupHold { id, ts } = request.into_inner();
+        done(self.gateway()?.renew_backup(id, Timestamp(ts)).await)
+    }
+    async fn end_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
+        done(self.gateway()?.end_backup(request.into_inner().id).await)
+    }
+    async fn export(&self, request: Request<ExportRequest>) -> Answer<ExportResponse> {
+        let ExportRequest { ts, range } = request.into_inner();
+        let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;
+        let (run, resume_key) = self.gateway()?.export(Timestamp(ts), range.into()).await.map_err(sql_status)?;
+        Ok(Response::new(ExportResponse { file: packed(run).await?, resume_key: resume_key.unwrap_or_default() }))
+    }
+    async fn activity(&self, _: Request<ActivityRequest>) -> Answer<ActivityResponse> {
+        Ok(Response::new(ActivityResponse { sql_statements: self.door.counters().statements.load(Ordering::Relaxed) }))
+    }
+    async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> Answer<BeginRestoreResponse> {
+        let BeginRestoreRequest { ts, next_id, borders } = request.into_inner();
+        let finished = !self.gateway()?.begin_restore(Timestamp(ts), next_id).await.map_err(sql_status)?;
+        if !finished
+            && !borders.is_empty()
+            && let Err(error) = self.gateway()?.split_for_restore(borders).await
+        {
+            tracing::info!(%error, "regions were not split for the restore; PD splits them when they are full");
+        }
+        Ok(Response::new(BeginRestoreResponse { finished }))
+    }
+    async fn restore_rows(&self, request: Request<RestoreRequest>) -> Answer<Done> {
+        let RestoreRequest { ts, content } = request.into_inner();
+        done(self.gateway()?.restore_run(Timestamp(ts), unpacked(content).await?).await)
+    }
+    async fn restore_catalog(&self, request: Request<RestoreRequest>) -> Answer<Done> {
+        let RestoreRequest { ts, content } = request.into_inner();
+        let finished = self.gateway()?.finish_restore(Timestamp(ts), &unpacked(content).await?).await;
+        done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
+    }
+}

@@ -1,0 +1,119 @@
+//! Connections on their way to the gRPC services: lobby, TLS handshake, certificate role.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::{Stream, StreamExt, stream};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
+
+use super::channels::Socket;
+use crate::{
+    lobby::{self, Guest, Lobby},
+    tls::{self, Tls, certificate::CertificateRole},
+};
+
+/// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs one to each other node.
+const CONNECTIONS: usize = 2048;
+/// Handshakes under way.
+const LOBBY: usize = 512;
+
+/// A connection whose caller is known.
+pub struct Admitted {
+    socket: Box<dyn Socket>,
+    role: CertificateRole,
+    _slot: OwnedSemaphorePermit,
+}
+
+/// Refuses calls from certificates below this role, with PERMISSION_DENIED.
+#[derive(Clone, Copy)]
+pub struct Demand(pub CertificateRole);
+
+impl Interceptor for Demand {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        match request.extensions().get::<CertificateRole>() {
+            Some(role) if *role >= self.0 => Ok(request),
+            _ => Err(Status::permission_denied(format!(
+                "permission denied (42501): this service needs a certificate with the role {}",
+                self.0
+            ))),
+        }
+    }
+}
+
+/// The admitted connections of a port. Without TLS every caller counts as a node.
+pub fn admitted(listener: TcpListener, tls: Option<Arc<Tls>>) -> impl Stream<Item = io::Result<Admitted>> {
+    let slots = [(); 3].map(|()| Arc::new(Semaphore::new(CONNECTIONS)));
+    let accepted =
+        stream::unfold(Lobby::new(listener, LOBBY), |mut lobby| async move { Some((lobby.accept().await, lobby)) });
+    let handshakes = accepted.map(move |(stream, guest)| {
+        let (tls, slots) = (tls.clone(), slots.clone());
+        async move {
+            let identified =
+                guest.unless_evicted(async { timeout(lobby::DEADLINE, identify(stream, &guest, tls)).await? }).await;
+            let (socket, role) = identified
+                .inspect_err(|error| tracing::debug!(from = %guest.address, %error, "a gRPC connection was refused"))
+                .ok()?;
+            Some(Ok(Admitted { socket, role, _slot: slots[role as usize].clone().try_acquire_owned().ok()? }))
+        }
+    });
+    // More than the lobby holds, or a full lobby would never see a newcomer.
+    handshakes.buffer_unordered(2 * LOBBY).filter_map(std::future::ready)
+}
+
+async fn identify(
+    stream: TcpStream,
+    guest: &Guest,
+    tls: Option<Arc<Tls>>,
+) -> io::Result<(Box<dyn Socket>, CertificateRole)> {
+    guest.first_byte(&stream).await?;
+    let Some(tls) = tls else { return Ok((Box::new(stream), CertificateRole::Node)) };
+    let accepted = tls.accept(stream, tls::GRPC).await?;
+    let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
+    Ok((Box::new(accepted.stream), subject.role))
+}
+
+impl Connected for Admitted {
+    type ConnectInfo = CertificateRole;
+
+    fn connect_info(&self) -> CertificateRole {
+        self.role
+    }
+}
+
+impl AsyncRead for Admitted {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Admitted {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, data)
+    }
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(cx, data)
+    }
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,62 @@
+//! Issuing certificates. Keys are ECDSA P-256.
+
+use kv::Clock;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use time::{Duration, OffsetDateTime};
+
+use super::certificate::CertificateRole;
+use crate::clock::SystemClock;
+
+/// A new certificate is valid from so long ago, for machines whose clocks are behind.
+const BACKDATED: Duration = Duration::hours(1);
+
+/// A certificate and its private key, as PEM.
+pub struct Pair {
+    /// The certificate.
+    pub certificate: String,
+    /// The key, PKCS #8.
+    pub key: String,
+}
+
+fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts)?;
+    let now = OffsetDateTime::from_unix_timestamp((SystemClock.wall_ms() / 1000) as i64)?;
+    (params.not_before, params.not_after) = (now - BACKDATED, now + Duration::days(days.into()));
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "FlareDB");
+    params.distinguished_name.push(DnType::CommonName, name);
+    Ok(params)
+}
+
+impl Pair {
+    /// A new certificate authority.
+    pub fn authority(days: u16) -> anyhow::Result<Pair> {
+        // The old and the new CA of a rotation stand in one file, so their names have to differ.
+        let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], days)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = KeyPair::generate()?;
+        Ok(Pair { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+    }
+
+    /// A certificate that this authority signs. Only a node certificate can serve, and only for `hosts`.
+    pub fn issue(&self, role: CertificateRole, name: &str, hosts: &[String], days: u16) -> anyhow::Result<Pair> {
+        let signer = KeyPair::from_pem(&self.key)?;
+        let (_, own) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
+        let fits = own.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
+        anyhow::ensure!(fits, "the CA's key does not belong to the first certificate of ca.crt");
+        let mut params = params(name, hosts, days)?;
+        params.distinguished_name.push(DnType::OrganizationalUnitName, role.to_string());
+        (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        params
+            .extended_key_usages
+            .extend((role == CertificateRole::Node).then_some(ExtendedKeyUsagePurpose::ServerAuth));
+        let (key, issuer) = (KeyPair::generate()?, Issuer::from_ca_cert_pem(&self.certificate, signer)?);
+        Ok(Pair { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
+    }
+}

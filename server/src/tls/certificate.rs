@@ -1,0 +1,66 @@
+//! What the certificates of a cluster say (RFC 5280).
+//!
+//! The subject's organizational unit (OU) is the certificate role. The common name (CN) is a SQL role's name.
+
+use std::{fmt, io};
+
+/// What a certificate allows on the gRPC and HTTP ports. Each role includes the roles before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CertificateRole {
+    /// The public KV service. Any certificate without another role has this one.
+    Client,
+    /// `ctl`, backup and restore, the HTTP pages.
+    Admin,
+    /// Raft, PD, the stores, founding.
+    Node,
+}
+
+impl fmt::Display for CertificateRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CertificateRole::Client => "client",
+            CertificateRole::Admin => "admin",
+            CertificateRole::Node => "node",
+        })
+    }
+}
+
+/// What a certificate says of its holder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// The common name; empty without one.
+    pub name: String,
+    /// The certificate role.
+    pub role: CertificateRole,
+    /// The end of the certificate's validity, in seconds since 1970 UTC.
+    pub expires: i64,
+}
+
+impl Subject {
+    /// Reads a DER certificate, and verifies nothing.
+    pub fn of(der: &[u8]) -> Option<Subject> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let subject = certificate.subject();
+        let is_named = |role: &CertificateRole| {
+            subject.iter_organizational_unit().any(|unit| unit.as_str() == Ok(&role.to_string()))
+        };
+        Some(Subject {
+            name: subject.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned(),
+            role: [CertificateRole::Node, CertificateRole::Admin]
+                .into_iter()
+                .find(is_named)
+                .unwrap_or(CertificateRole::Client),
+            expires: certificate.validity().not_after.timestamp(),
+        })
+    }
+}
+
+pub(super) fn check_is_node(chain: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    match chain.first().and_then(|der| Subject::of(der.as_ref())) {
+        Some(Subject { role: CertificateRole::Node, .. }) => Ok(()),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the certificate is no node certificate: its subject lacks OU=node",
+        )),
+    }
+}

@@ -1,0 +1,243 @@
+//! TLS for all ports and for calls to other nodes: a certificate's files, and handshakes with what the files hold.
+//!
+//! The files are checked before every handshake, and read again when one has changed. So a renewed certificate needs no restart.
+//! While the new files do not fit each other, the last good ones are used. Open connections keep the certificates of their handshake.
+
+pub mod authority;
+pub mod certificate;
+
+use std::{
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use pgwire::api::auth::sasl::scram::ScramServerAuth;
+use tokio::net::TcpStream;
+use tokio_rustls::{
+    TlsAcceptor, TlsConnector, client,
+    rustls::{
+        self, ClientConfig, RootCertStore, ServerConfig,
+        crypto::ring,
+        pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+        server::WebPkiClientVerifier,
+    },
+    server,
+};
+
+use self::certificate::Subject;
+
+/// The first byte of a TLS handshake: the record's type. No other protocol of these ports begins with it.
+pub const HANDSHAKE: u8 = 0x16;
+/// The ALPN name of gRPC's HTTP/2.
+pub const GRPC: &[u8] = b"h2";
+
+/// PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The certificate and those that lead to its root.
+    pub certificate: PathBuf,
+    /// The certificate's private key.
+    pub key: PathBuf,
+    /// The roots for the other side's certificate. `None`: clients are not asked for a certificate.
+    pub ca: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// `NAME.crt`, `NAME.key` and `ca.crt` of a directory.
+    pub fn in_dir(dir: &Path, name: &str) -> TlsFiles {
+        TlsFiles {
+            certificate: dir.join(format!("{name}.crt")),
+            key: dir.join(format!("{name}.key")),
+            ca: Some(dir.join("ca.crt")),
+        }
+    }
+
+    fn versions(&self) -> Vec<Option<Version>> {
+        let version =
+            |path| fs::metadata(path).ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
+        [&self.certificate, &self.key].into_iter().chain(&self.ca).map(version).collect()
+    }
+}
+
+/// One certificate, for both sides of connections.
+#[derive(Debug)]
+pub struct Tls {
+    files: TlsFiles,
+    /// The versions that were read last, and the last good content.
+    current: Mutex<(Vec<Option<Version>>, Arc<Loaded>)>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    server: ServerConfig,
+    client: Arc<ClientConfig>,
+    binding: ScramServerAuth,
+    chain: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+}
+
+/// Inode, bytes, and time of the last change in seconds and nanoseconds.
+type Version = (u64, u64, i64, i64);
+
+/// A connection after the server's side of a handshake.
+pub struct Accepted {
+    /// The connection.
+    pub stream: server::TlsStream<TcpStream>,
+    /// Of the client's verified certificate, if the client has shown one.
+    pub subject: Option<Subject>,
+    /// Binds the proof of a password to the server's certificate.
+    pub binding: ScramServerAuth,
+}
+
+/// Files that can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// One can't be read.
+    #[error("{0}: {1}")]
+    File(PathBuf, io::Error),
+    /// There is no certificate in it, or no key.
+    #[error("{0}: there is no {1} in it that can be read (PEM is expected)")]
+    Pem(PathBuf, &'static str),
+    /// They don't belong together, or are of a kind that is not known.
+    #[error("certificate {0} and key {1}: {2}")]
+    Pair(PathBuf, PathBuf, rustls::Error),
+}
+
+impl Tls {
+    /// Reads the files, which must be good now.
+    pub fn open(files: TlsFiles) -> Result<Arc<Tls>, TlsError> {
+        let current = Mutex::new((files.versions(), Arc::new(load(&files)?)));
+        Ok(Arc::new(Tls { files, current }))
+    }
+
+    /// The server's side of a handshake; `protocol` is the port's ALPN name. A client certificate is optional, but a wrong one fails.
+    pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Accepted> {
+        let loaded = self.current();
+        let mut config = loaded.server.clone();
+        config.alpn_protocols = vec![protocol.to_vec()];
+        let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+        let subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
+        Ok(Accepted { stream, subject, binding: loaded.binding.clone() })
+    }
+
+    /// The client's side of a handshake with the gRPC port at `address`. The server must have a node certificate for that host.
+    pub async fn connect(&self, stream: TcpStream, address: &str) -> io::Result<client::TlsStream<TcpStream>> {
+        let stream = TlsConnector::from(self.current().client.clone()).connect(server_name(address)?, stream).await?;
+        certificate::check_is_node(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
+        Ok(stream)
+    }
+
+    /// Checks the own certificate as other nodes will when they call `address`.
+    pub fn check_node(&self, address: &str) -> io::Result<()> {
+        use rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
+        let Loaded { chain, roots, .. } = &*self.current();
+        certificate::check_is_node(chain)?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
+        let (verifier, now) = (verifier.build().map_err(io::Error::other)?, rustls::pki_types::UnixTime::now());
+        verifier
+            .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
+            .map(drop)
+            .map_err(io::Error::other)
+    }
+
+    /// The subject of the own certificate.
+    pub fn subject(&self) -> Option<Subject> {
+        Subject::of(&self.current().chain[0])
+    }
+
+    /// Three looks at the file system are little beside a handshake's arithmetic.
+    fn current(&self) -> Arc<Loaded> {
+        let (mut current, versions) = (self.current.lock(), self.files.versions());
+        if current.0 != versions {
+            current.0 = versions;
+            match load(&self.files).map(|newer| current.1 = Arc::new(newer)) {
+                Ok(()) => {
+                    tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use")
+                }
+                Err(error) => tracing::warn!(%error, "the last good certificate stays in use"),
+            }
+        }
+        current.1.clone()
+    }
+}
+
+/// The host of `HOST:PORT`.
+fn server_name(address: &str) -> io::Result<ServerName<'static>> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    ServerName::try_from(host.to_owned()).map_err(io::Error::other)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    fs::read(path).map_err(|error| TlsError::File(path.to_owned(), error))
+}
+
+/// One certificate or more.
+fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| TlsError::Pem(path.to_owned(), "certificate"))
+}
+
+fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<Loaded, TlsError> {
+    let pem = read(certificate)?;
+    let chain = certificates(certificate, &pem)?;
+    let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| TlsError::Pem(key.clone(), "private key"))?;
+    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    let mut verifier = WebPkiClientVerifier::no_client_auth();
+    if let Some(ca) = ca {
+        roots.add_parsable_certificates(certificates(ca, &read(ca)?)?);
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
+        verifier = builder.allow_unauthenticated().build().map_err(|_| TlsError::Pem(ca.clone(), "certificate"))?;
+    }
+    let (roots, unfit) = (Arc::new(roots), |error| TlsError::Pair(certificate.clone(), key.clone(), error));
+    let server =
+        ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
+    let mut server = server
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain.clone(), secret.clone_key())
+        .map_err(unfit)?;
+    // A resumed session would outlive the expiry of its client certificate.
+    (server.session_storage, server.send_tls13_tickets) = (Arc::new(rustls::server::NoServerSessionStorage {}), 0);
+    let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
+    let mut client =
+        client.with_root_certificates(roots.clone()).with_client_auth_cert(chain.clone(), secret).map_err(unfit)?;
+    client.alpn_protocols = vec![GRPC.to_vec()];
+    let mut binding = ScramServerAuth::new();
+    if let Err(error) = binding.configure_certificate(&pem) {
+        tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
+    }
+    Ok(Loaded { server, client: Arc::new(client), binding, chain, roots })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_cannot_be_used_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::write(&path, text).unwrap();
+            path
+        };
+        let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let stranger = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let certificate = write("a.crt", &certified.cert.pem());
+        let (key, other) = (
+            write("a.key", &certified.signing_key.serialize_pem()),
+            write("b.key", &stranger.signing_key.serialize_pem()),
+        );
+        let open = |certificate: &PathBuf, key: &PathBuf| {
+            Tls::open(TlsFiles { certificate: certificate.clone(), key: key.clone(), ca: None })
+                .map_err(|error| error.to_string())
+        };
+        assert!(open(&certificate, &key).is_ok());
+        assert!(open(&certificate, &dir.path().join("c.key")).unwrap_err().contains("c.key: No such file"));
+        assert!(open(&key, &key).unwrap_err().contains("a.key: there is no certificate"));
+        assert!(open(&certificate, &certificate).unwrap_err().contains("a.crt: there is no private key"));
+        assert!(open(&certificate, &other).unwrap_err().contains("b.key"), "they don't belong together");
+    }
+}

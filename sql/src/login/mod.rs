@@ -1,0 +1,149 @@
+//! Which client gets a session, and what the client has to show. The exchange itself is `server::pgwire::login`'s. PURE.
+//!
+//! The first of the [`rules`] that matches the client names the method. `ALTER SYSTEM SET hba` replaces the default rule:
+//!
+//! ```text
+//!   host all all all scram-sha-256
+//!   host all all all trust             only on a trusting node (demo, --insecure), and only until a role has a password
+//! ```
+//!
+//! An unknown role, an expired password and a role without a password all get the exchange for a password that no client has.
+//! So the exchange does not tell which roles exist. Roles and rules are part of the catalog, and a gateway without a catalog lease admits no client.
+
+pub mod rules;
+pub mod throttle;
+mod verifier;
+
+use self::rules::{BadRule, ClientCert, Method, Rule};
+pub use self::{rules::Applicant, verifier::Verifier};
+use crate::{
+    catalog::{Role, Roles},
+    error::{SqlError, SqlResult, SqlState},
+};
+
+/// What a client has to show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// Nothing: it is who it says.
+    None,
+    /// That it knows the password.
+    Password(Verifier),
+}
+
+/// 22023 for a wrong line, 0A000 for what only PostgreSQL has.
+pub(crate) fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
+    rules::parse(text).map_err(|(line, bad)| {
+        let error = match bad {
+            BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
+            BadRule::Unsupported(what) => SqlError::unsupported(what),
+        };
+        error.with_place(format!("line {line} of the login rules"))
+    })
+}
+
+/// The rules that hold on a node.
+pub(crate) fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
+    let default =
+        if trusting && !roles.has_passwords() { "host all all all trust" } else { "host all all all scram-sha-256" };
+    parse_rules(roles.login_rules.as_deref().unwrap_or(default))
+}
+
+/// What the applicant has to show, by the clock in microseconds since 1970 UTC. 28000 when the rules refuse the applicant.
+pub(crate) fn proof(roles: &Roles, trusting: bool, applicant: &Applicant<'_>, now_us: i64) -> SqlResult<Proof> {
+    let Applicant { user, database, address, tls, certificate } = *applicant;
+    let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
+    let encryption = if tls { "SSL encryption" } else { "no encryption" };
+    let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
+    // A superuser is no member by being a superuser.
+    let is_member = |of: &str| {
+        roles
+            .named(user)
+            .zip(roles.named(of))
+            .is_some_and(|(user, of)| roles.reached(user.oid, false).contains(&of.oid))
+    };
+    let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
+    let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
+    match (rule.method, rule.client_cert, certificate) {
+        (Method::Reject, ..) => Err(refused(&format!("pg_hba.conf rejects connection for {client}"))),
+        (_, Some(_), None) => Err(refused("connection requires a valid client certificate")),
+        (_, Some(ClientCert::VerifyFull), Some(name)) if name != user => {
+            Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
+        }
+        (Method::Trust | Method::Cert, ..) => Ok(Proof::None),
+        (Method::Scram, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
+            .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
+        (Method::Scram, ..) => Ok(password_of(roles, user, now_us)),
+    }
+}
+
+fn password_of(roles: &Roles, user: &str, now_us: i64) -> Proof {
+    let counts = |role: &&Role| role.valid_until_us.is_none_or(|until| until >= now_us);
+    let known = roles.named(user).filter(counts).and_then(|role| role.verifier.as_ref()?.parse().ok());
+    Proof::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
+}
+
+/// The role of a client that has shown to be `user`. 28000 for a role that does not exist or may not log in.
+pub(crate) fn admit<'a>(roles: &'a Roles, user: &str) -> SqlResult<&'a Role> {
+    let message = match roles.named(user) {
+        Some(role) if role.can_login => return Ok(role),
+        Some(_) => format!("role \"{user}\" is not permitted to log in"),
+        None => format!("role \"{user}\" does not exist"),
+    };
+    Err(SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As PostgreSQL 15 keeps `pencil`.
+    const PENCIL: &str = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
+                          v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
+
+    #[test]
+    fn verifiers_are_read_as_postgresql_writes_them() {
+        let verifier: Verifier = PENCIL.parse().unwrap();
+        assert_eq!((verifier.iterations, verifier.salt.len(), verifier.stored_key.len()), (4096, 16, 32));
+        assert_eq!(format!("{verifier:?}"), "Verifier { iterations: 4096, .. }", "keys are nobody's business");
+        let wrong = ["", "md5c8f4b0fd8a5a8d5f2d1a7c6e5b4a3f2e", &PENCIL[..60], &PENCIL.replace("4096", "0")];
+        for text in wrong {
+            assert!(text.parse::<Verifier>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn strangers_have_a_salt_of_their_own() {
+        let nobody = |user| Verifier::of_nobody(user, b"known to the cluster");
+        assert_eq!(nobody("ann"), nobody("ann"));
+        assert_ne!(nobody("ann").salt, nobody("bob").salt);
+    }
+
+    #[test]
+    fn from_the_first_password_on_everybody_is_asked() {
+        let mut roles = Roles::default();
+        let applicant = |user| Applicant {
+            user,
+            database: "postgres",
+            address: [127, 0, 0, 1].into(),
+            tls: false,
+            certificate: None,
+        };
+        assert!(
+            proof(&roles, false, &applicant("postgres"), 5).is_err(),
+            "only a trusting node admits without a password"
+        );
+        let proof = |roles: &Roles, user, now_us| proof(roles, true, &applicant(user), now_us).unwrap();
+        assert_eq!(proof(&roles, "postgres", 5), Proof::None);
+        assert!(admit(&roles, "ann").is_err());
+        roles.all[0].verifier = Some(PENCIL.to_owned());
+        roles.all[0].valid_until_us = Some(5);
+        let own = Proof::Password(PENCIL.parse().unwrap());
+        assert_eq!(proof(&roles, "postgres", 5), own);
+        for (user, now_us) in [("postgres", 6), ("ann", 5)] {
+            assert_eq!(proof(&roles, user, now_us), Proof::Password(Verifier::of_nobody(user, b"")));
+        }
+        assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
+        roles.all[0].can_login = false;
+        assert!(admit(&roles, "postgres").is_err());
+    }
+}

@@ -1,0 +1,239 @@
+//! Login rules, in the format of `pg_hba.conf` (manual, 21.1). The first rule that matches a client decides. PURE.
+
+use core::net::IpAddr;
+
+use ipnet::IpNet;
+
+/// PostgreSQL's methods that FlareDB does not have.
+const OTHER_METHODS: [&str; 9] = ["password", "gss", "sspi", "ident", "peer", "ldap", "radius", "pam", "bsd"];
+
+/// How a client shows who it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method {
+    /// Not at all.
+    Trust,
+    /// The client is refused.
+    Reject,
+    /// By its password. The word `md5` means the same, as it does in PostgreSQL for a SCRAM verifier.
+    Scram,
+    /// By a certificate whose common name is the user's name.
+    Cert,
+}
+
+/// The option `clientcert`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientCert {
+    /// Any certificate of the cluster's CA.
+    VerifyCa,
+    /// Such a certificate with the user's name.
+    VerifyFull,
+}
+
+/// An item of a list. A quoted word is a name, never a keyword.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Word {
+    /// Without the quotes.
+    pub text: String,
+    quoted: bool,
+}
+
+/// One line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// From 1.
+    pub line: usize,
+    /// `hostssl`: true. `hostnossl`: false. `host`: either.
+    pub tls: Option<bool>,
+    /// Names, `all`, `sameuser`, `samerole`.
+    pub databases: Vec<Word>,
+    /// Names, `all`, `+role` for a role's members.
+    pub users: Vec<Word>,
+    /// `None`: all addresses.
+    pub network: Option<IpNet>,
+    /// The method.
+    pub method: Method,
+    /// What is demanded besides the method.
+    pub client_cert: Option<ClientCert>,
+}
+
+/// What is wrong with a line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BadRule {
+    /// PostgreSQL refuses the line too.
+    Invalid(String),
+    /// Only PostgreSQL has what is named here.
+    Unsupported(String),
+}
+
+/// A client that asks for a session.
+#[derive(Clone, Copy, Debug)]
+pub struct Applicant<'a> {
+    /// The role that the client names.
+    pub user: &'a str,
+    /// The database that the client names.
+    pub database: &'a str,
+    /// Where the client comes from.
+    pub address: IpAddr,
+    /// The connection is encrypted.
+    pub tls: bool,
+    /// The common name of the client's verified certificate.
+    pub certificate: Option<&'a str>,
+}
+
+fn invalid(message: impl Into<String>) -> BadRule {
+    BadRule::Invalid(message.into())
+}
+
+/// Reads all lines, of which one at least must be a rule. An error comes with the number of its line.
+pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
+    let mut rules = Vec::new();
+    for (line, text) in (1..).zip(text.lines()) {
+        let rule = fields(text).and_then(|fields| (!fields.is_empty()).then(|| Rule::parse(line, &fields)).transpose());
+        rules.extend(rule.map_err(|error| (line, error))?);
+    }
+    if rules.is_empty() { Err((1, invalid("the login rules contain no entries"))) } else { Ok(rules) }
+}
+
+/// Cuts a line at blanks into fields, and fields at commas into words.
+fn fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
+    let (mut fields, mut list, mut word, mut in_quotes) = (Vec::new(), Vec::new(), None::<Word>, false);
+    for letter in line.chars() {
+        match letter {
+            '"' => (in_quotes, word.get_or_insert_default().quoted) = (!in_quotes, true),
+            '#' if !in_quotes => break,
+            ',' if !in_quotes => list.extend(word.take()),
+            _ if in_quotes || !letter.is_whitespace() => word.get_or_insert_default().text.push(letter),
+            // A blank behind a comma does not end the list.
+            _ if word.is_none() => {}
+            _ => fields.push(list.drain(..).chain(word.take()).collect()),
+        }
+    }
+    list.extend(word);
+    fields.extend((!list.is_empty()).then_some(list));
+    if in_quotes { Err(invalid("a quoted name does not end")) } else { Ok(fields) }
+}
+
+fn single(field: &[Word]) -> Result<&str, BadRule> {
+    match field {
+        [word] => Ok(&word.text),
+        _ => Err(invalid("only databases and roles can be lists")),
+    }
+}
+
+impl Word {
+    fn keyword(&self) -> &str {
+        if self.quoted { "" } else { &self.text }
+    }
+}
+
+impl Rule {
+    fn parse(line: usize, fields: &[Vec<Word>]) -> Result<Rule, BadRule> {
+        let mut fields = fields.iter();
+        let mut next = |what: &str| fields.next().ok_or_else(|| invalid(format!("end-of-line before {what}")));
+        let tls = match single(next("connection type")?)? {
+            "host" => None,
+            "hostssl" => Some(true),
+            "hostnossl" => Some(false),
+            other @ ("local" | "hostgssenc" | "hostnogssenc") => {
+                return Err(BadRule::Unsupported(format!("the connection type {other}")));
+            }
+            other => return Err(invalid(format!("invalid connection type \"{other}\""))),
+        };
+        let (databases, users) = (next("database specification")?.clone(), next("role specification")?.clone());
+        if databases.iter().chain(&users).any(|word| word.keyword().starts_with(['@', '/'])) {
+            return Err(BadRule::Unsupported("a file or a regular expression in a login rule".into()));
+        }
+        let address = single(next("IP address specification")?)?;
+        let wrong = || invalid(format!("invalid address or mask in \"{address}\""));
+        let network = match address.parse::<IpAddr>() {
+            _ if address == "all" => None,
+            _ if address.contains('/') => Some(address.parse().map_err(|_| wrong())?),
+            Ok(ip) => {
+                let mask = single(next("netmask specification")?)?.parse().map_err(|_| wrong())?;
+                Some(IpNet::with_netmask(ip, mask).map_err(|_| wrong())?)
+            }
+            Err(_) => return Err(BadRule::Unsupported(format!("the host name \"{address}\" in a login rule"))),
+        };
+        let method = match single(next("authentication method")?)? {
+            "trust" => Method::Trust,
+            "reject" => Method::Reject,
+            "scram-sha-256" | "md5" => Method::Scram,
+            "cert" => Method::Cert,
+            other if OTHER_METHODS.contains(&other) => {
+                return Err(BadRule::Unsupported(format!("the authentication method {other}")));
+            }
+            other => return Err(invalid(format!("invalid authentication method \"{other}\""))),
+        };
+        let mut client_cert = (method == Method::Cert).then_some(ClientCert::VerifyFull);
+        for option in fields.flatten() {
+            client_cert = Some(match option.text.as_str() {
+                "clientcert=verify-ca" if method != Method::Cert => ClientCert::VerifyCa,
+                "clientcert=verify-full" => ClientCert::VerifyFull,
+                other => return Err(BadRule::Unsupported(format!("the option \"{other}\" in this login rule"))),
+            });
+        }
+        if client_cert.is_some() && tls != Some(true) {
+            return Err(invalid("client certificates can only be checked on hostssl connections"));
+        }
+        Ok(Rule { line, tls, databases, users, network, method, client_cert })
+    }
+
+    /// Whether the rule is for this client. `is_member` says whether the client's role is a member of a role.
+    pub fn matches(&self, applicant: &Applicant<'_>, is_member: impl Fn(&str) -> bool) -> bool {
+        let Applicant { user, database, address, tls, .. } = *applicant;
+        let fits_database = |word: &Word| match word.keyword() {
+            "all" => true,
+            "sameuser" => database == user,
+            "samerole" | "samegroup" => is_member(database),
+            "replication" => false,
+            _ => word.text == database,
+        };
+        let fits_user = |word: &Word| match word.keyword().strip_prefix('+') {
+            Some(role) => is_member(role),
+            None => word.keyword() == "all" || word.text == user,
+        };
+        self.tls.is_none_or(|wanted| wanted == tls)
+            && self.network.is_none_or(|network| network.contains(&address.to_canonical()))
+            && self.databases.iter().any(fits_database)
+            && self.users.iter().any(fits_user)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_matches_by_all_of_its_fields() {
+        let address = "::ffff:10.1.2.3".parse().unwrap();
+        let applicant = Applicant { user: "postgres", database: "my shop", address, tls: true, certificate: None };
+        for (rule, matches) in [
+            ("host all all all trust # every client", true),
+            ("hostssl a, \"my shop\" +postgres 10.0.0.0/8 md5", true),
+            ("host all all 10.1.0.0 255.255.0.0 trust", true),
+            ("hostnossl all all all trust", false),
+            ("host all all 10.2.0.0/16 trust", false),
+            ("host \"all\" all all trust", false),
+            ("host sameuser all all trust", false),
+            ("host all +pg_monitor all trust", false),
+        ] {
+            assert_eq!(parse(rule).unwrap()[0].matches(&applicant, |role| role == "postgres"), matches, "{rule}");
+        }
+    }
+
+    #[test]
+    fn no_wrong_line_is_skipped() {
+        for (rule, unsupported) in [
+            ("# nothing", false),
+            ("host all all", false),
+            ("host all all 10.0.0.0/33 trust", false),
+            ("host all all all cert", false),
+            ("host all all all trust\nhost \"all all all reject", false),
+            ("host all all db.example trust", true),
+            ("host all all all ldap", true),
+            ("hostssl all all all cert map=people", true),
+        ] {
+            assert_eq!(matches!(parse(rule).unwrap_err().1, BadRule::Unsupported(_)), unsupported, "{rule}");
+        }
+    }
+}

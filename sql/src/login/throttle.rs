@@ -1,0 +1,63 @@
+//! The pause after failed logins. PURE.
+//!
+//! The verdicts for one user and one address leave one after the other, each a pause after the last failure.
+//! A success waits as well, so neither parallel connections nor an early hang-up make guessing faster. Other addresses are not slowed.
+
+use core::net::IpAddr;
+use std::{num::NonZeroUsize, time::Duration};
+
+use kv::Instant;
+use lru::LruCache;
+use sha2::{Digest, Sha256};
+
+/// The pause after the first failure. It doubles with each further failure.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// Doublings at most: the longest pause is 3.2 s.
+const DOUBLINGS: u32 = 6;
+/// A client that would wait longer gets no verdict. Less than the time that a login may take.
+const LONGEST_WAIT: Duration = Duration::from_secs(8);
+/// Failures are forgotten after this time without another one.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// Pairs of user and address that are remembered: some megabytes.
+const REMEMBERED: NonZeroUsize = NonZeroUsize::new(50_000).expect("not zero");
+
+/// The failures that one node has seen: their count, and the earliest time of the next verdict.
+pub struct Throttle(LruCache<(IpAddr, [u8; 32]), (u32, Instant)>);
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Throttle(LruCache::new(REMEMBERED))
+    }
+}
+
+impl Throttle {
+    /// Counts an attempt, and returns how long its verdict has to wait. `None`: the client is refused, whatever its password was.
+    pub fn attempt(&mut self, now: Instant, address: IpAddr, user: &str, succeeded: bool) -> Option<Duration> {
+        // The hash bounds the memory of a long name.
+        let key = (address, Sha256::digest(user).into());
+        let known = self.0.get(&key).copied().filter(|(_, next)| now.since(*next) < FORGET_AFTER);
+        let (failures, next) = known.unwrap_or((0, now));
+        let wait = Some(next.since(now)).filter(|wait| *wait <= LONGEST_WAIT)?;
+        if !succeeded {
+            self.0.put(key, ((failures + 1).min(DOUBLINGS), now + wait + FIRST_PAUSE * (1 << failures)));
+        }
+        Some(wait)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parallel_guesses_queue_up_and_other_clients_do_not() {
+        let (mut throttle, now) = (Throttle::default(), Instant::default());
+        let (here, there) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let waits = (0..20).map_while(|_| throttle.attempt(now, here, "ann", false));
+        assert_eq!(Vec::from_iter(waits.map(|wait| wait.as_millis())), [0, 50, 150, 350, 750, 1550, 3150, 6350]);
+        assert_eq!(throttle.attempt(now, here, "ann", true), None, "the right password tells nothing either");
+        assert_eq!(throttle.attempt(now, there, "ann", true), Some(Duration::ZERO));
+        assert_eq!(throttle.attempt(now, here, "bob", true), Some(Duration::ZERO));
+        assert_eq!(throttle.attempt(now + Duration::from_secs(10), here, "ann", true), Some(Duration::ZERO));
+    }
+}

@@ -1,0 +1,68 @@
+//! SCRAM-SHA-256 verifiers (RFC 5803). PURE.
+
+use std::{fmt, str::FromStr};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use sha2::{Digest, Sha256};
+
+/// How PostgreSQL names the method in a verifier.
+const METHOD: &str = "SCRAM-SHA-256";
+
+/// Bytes of a SHA-256.
+const HASH_BYTES: usize = 32;
+
+/// PostgreSQL's length of a salt.
+const SALT_BYTES: usize = 16;
+
+/// PostgreSQL's number of rounds for a new password.
+const ITERATIONS: usize = 4096;
+
+/// What is kept of a password. As text it is PostgreSQL's, which `pg_authid.rolpassword` holds:
+/// `SCRAM-SHA-256$iterations:salt$stored key:server key`, the last three in base64.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Verifier {
+    /// Rounds of hashing.
+    pub iterations: usize,
+    /// Hashed with the password.
+    pub salt: Vec<u8>,
+    /// Tells whether a client knows the password.
+    pub stored_key: Vec<u8>,
+    /// Shows the client that the server knows the verifier.
+    pub server_key: Vec<u8>,
+}
+
+impl Verifier {
+    /// Of no password at all. The same `user` and `secret` give the same salt each time, as a real one has. `secret` must be the
+    /// same on all nodes and known to nobody else.
+    pub(super) fn of_nobody(user: &str, secret: &[u8]) -> Verifier {
+        let hash =
+            |what: &str| Sha256::new().chain_update(secret).chain_update(what).chain_update(user).finalize().to_vec();
+        let salt = hash("salt")[..SALT_BYTES].to_vec();
+        Verifier { iterations: ITERATIONS, salt, stored_key: hash("stored key"), server_key: hash("server key") }
+    }
+}
+
+impl FromStr for Verifier {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = || {
+            let (method, rest) = text.split_once('$')?;
+            let (round, keys) = rest.split_once('$')?;
+            let ((iterations, salt), (stored_key, server_key)) = (round.split_once(':')?, keys.split_once(':')?);
+            let bytes = |text: &str| STANDARD.decode(text).ok();
+            let (stored_key, server_key) = (bytes(stored_key)?, bytes(server_key)?);
+            let iterations = iterations.parse().ok().filter(|n| *n > 0)?;
+            let fits = method == METHOD && [&stored_key, &server_key].iter().all(|k| k.len() == HASH_BYTES);
+            fits.then_some(Verifier { iterations, salt: bytes(salt)?, stored_key, server_key })
+        };
+        parts().ok_or("not a SCRAM-SHA-256 verifier")
+    }
+}
+
+/// Whoever has the keys can pose as the server, and try passwords.
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").field("iterations", &self.iterations).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,78 @@
+//! The last defence of the process's memory limit: a transaction that grows while the process is at its limit gets 53200.
+//!
+//! Sorts, aggregates and caches have shares of their own. Rows of the row engine, write buffers and cursors have none.
+//! An [`Account`] measures these: it adds up what threads allocate and do not free while they work for one transaction.
+//! Small transactions never ask for the process's size, so they go on.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, AtomicI64, Ordering},
+};
+
+use crate::error::{SqlError, SqlResult, SqlState};
+
+/// A transaction asks for the process's size whenever it has grown by so many bytes.
+const STEP_BYTES: i64 = 4 << 20;
+
+/// What the process knows of its memory.
+pub trait Meter: Send + Sync {
+    /// Bytes that this thread has allocated, less those that it has freed.
+    fn thread_bytes(&self) -> i64;
+    /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
+    fn lacks(&self, more: usize) -> bool;
+}
+
+static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
+
+/// Sets the meter of the process; the first one stays. Without a meter no transaction is refused.
+pub fn measure_with(meter: &'static dyn Meter) {
+    METER.get_or_init(|| meter);
+}
+
+/// See [`Meter::thread_bytes`].
+pub(crate) fn thread_bytes() -> i64 {
+    METER.get().map_or(0, |meter| meter.thread_bytes())
+}
+
+/// Runs a computation of `pg` on this thread. 53200 when the computation grows while the process has no room, 57014 once `stopped` is set.
+pub(crate) fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
+    let (account, mut known) = (Account::default(), thread_bytes());
+    let check = move |more| {
+        let now = thread_bytes();
+        account.add(now - std::mem::replace(&mut known, now));
+        let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Ordering::Relaxed));
+        if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(crate::row_engine::outside)
+    };
+    pg::interrupt::checked(check, compute)
+}
+
+/// Bytes by which a transaction has grown since its last check.
+#[derive(Debug, Default)]
+pub struct Account(AtomicI64);
+
+impl Account {
+    /// Adds what the transaction has allocated; negative when it has freed more.
+    pub(crate) fn add(&self, bytes: i64) {
+        // Memory that other threads allocated earns no credit. A lost update only delays the next check.
+        self.0.store((self.0.load(Ordering::Relaxed) + bytes).max(0), Ordering::Relaxed);
+    }
+
+    /// 53200 when the transaction has grown by a step, or is about to take `more` bytes, and the process has no room.
+    pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
+        if self.0.load(Ordering::Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
+            return Ok(());
+        }
+        self.reset();
+        match METER.get().is_some_and(|meter| meter.lacks(more)) {
+            true => Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
+                .with_detail("The statement needs more memory than this node has left.")
+                .with_hint("Work on fewer rows at a time, or start the node with a higher --memory.")),
+            false => Ok(()),
+        }
+    }
+
+    /// The transaction has ended.
+    pub(crate) fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,16 @@
+//! What a login reads from the catalog: the login rules, and a verifier.
+#![no_main]
+
+#[path = "../../../sql/src/login/rules.rs"]
+mod rules;
+#[path = "../../../sql/src/login/verifier.rs"]
+mod verifier;
+
+libfuzzer_sys::fuzz_target!(|input: &str| {
+    let _ = input.parse::<verifier::Verifier>();
+    let address = [10, 0, 0, 1].into();
+    let applicant = rules::Applicant { user: "ann", database: "shop", address, tls: true, certificate: None };
+    for rule in rules::parse(input).unwrap_or_default() {
+        rule.matches(&applicant, |role| role == "staff");
+    }
+});

@@ -1,0 +1,206 @@
+//! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks and from the row store.
+//!
+//! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use kv::{CommitOptions, Error, Rows, ScanChunk, ScanOptions, ScanSink, StoreScan, Txn};
+use parking_lot::Mutex;
+use prost::Message;
+use proto::{
+    KeyRange,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
+    wire::{GetResponse, KeyValue},
+};
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+
+use super::{Seat, Workload};
+use crate::runtime::World;
+
+/// Keys below this number are written by transactions, the keys above by loads.
+const KEYS: u64 = 48;
+/// Rows of a load.
+const LOAD_ROWS: u64 = 5;
+/// Between two operations of a session.
+const PAUSE_MAX: Duration = Duration::from_millis(80);
+
+/// So small that blocks are folded, dropped and refused all the time.
+pub const LIMITS: kv::BlockLimits = kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 };
+/// The push-down that wants keys alone.
+const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
+/// The push-down that wants values as well.
+const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
+
+/// A store-side half of scans whose chunks are lists of pairs.
+pub struct PairScan;
+
+struct Pairs(Bytes, Vec<KeyValue>);
+
+fn pairs(chunk: &ScanChunk) -> &Vec<KeyValue> {
+    chunk.downcast_ref().expect("a chunk of pairs")
+}
+
+fn pair(spec: &Bytes, key: &[u8], value: &[u8]) -> KeyValue {
+    KeyValue { key: key.to_vec().into(), value: if *spec == ONLY_KEYS { Bytes::new() } else { value.to_vec().into() } }
+}
+
+impl ScanSink for Pairs {
+    fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+        self.1.push(pair(&self.0, key, value));
+        Ok(())
+    }
+    fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
+        Ok(Arc::new(self.1))
+    }
+}
+
+impl StoreScan for PairScan {
+    fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
+        Ok(Box::new(Pairs(spec.clone(), Vec::new())))
+    }
+    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String> {
+        Ok((*held == ONLY_KEYS && *wanted == WHOLE_ROWS).then_some(WHOLE_ROWS))
+    }
+    fn project(&self, chunk: &ScanChunk, _: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String> {
+        Ok(Arc::new(Vec::from_iter(pairs(chunk).iter().map(|row| pair(wanted, &row.key, &row.value)))))
+    }
+    fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
+        Ok(Arc::new(Vec::from_iter(slices.iter().flat_map(|(at, rows)| pairs(&chunks[*at])[rows.clone()].to_vec()))))
+    }
+    fn bytes(&self, chunk: &ScanChunk) -> usize {
+        pairs(chunk).iter().map(Message::encoded_len).sum()
+    }
+    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
+        // Never empty, as an Arrow stream is not.
+        Ok(GetResponse { pairs: pairs(chunk).clone(), error: None }.encode_length_delimited_to_vec().into())
+    }
+    fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
+        Ok(Arc::new(GetResponse::decode_length_delimited(bytes).map_err(|error| error.to_string())?.pairs))
+    }
+}
+
+#[derive(Default)]
+struct Notes {
+    stopped: bool,
+    loads: u64,
+    /// The numbers of the keys of each acknowledged load.
+    loaded: Vec<Range<u64>>,
+}
+
+/// The workload.
+#[derive(Default)]
+pub struct Blocks(Mutex<Notes>);
+
+fn key(number: u64) -> Bytes {
+    [&index_prefix(SQL_KEYSPACE, FIRST_USER_TABLE, 0)[..], &number.to_be_bytes()].concat().into()
+}
+
+async fn scan(txn: &Txn, numbers: &Range<u64>, pushdown: Option<Bytes>) -> Result<Vec<KeyValue>, Error> {
+    let range = KeyRange::new(key(numbers.start), key(numbers.end));
+    let (mut scan, mut rows) = (txn.scan(ScanOptions { range, pushdown, ..Default::default() }), Vec::new());
+    while let Some(page) = scan.next_page().await? {
+        rows.extend(page.chunk.iter().flat_map(pairs).cloned());
+        rows.extend(page.rows.into_iter().map(|(key, value)| KeyValue { key, value }));
+    }
+    Ok(rows)
+}
+
+async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+    let txn = client.begin().await?;
+    for _ in 0..seat.rng.random_range(1..4) {
+        let key = key(seat.rng.random_range(0..KEYS));
+        match seat.rng.random_bool(0.25) {
+            true => txn.delete(key)?,
+            false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
+        }
+    }
+    txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
+}
+
+async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+    let txn = client.begin().await?;
+    // Others write meanwhile, and build blocks at later timestamps.
+    if seat.rng.random_bool(0.3) {
+        seat.world.sleep(seat.owner, 3 * PAUSE_MAX).await;
+    }
+    let start = seat.rng.random_range(0..KEYS);
+    let numbers = if seat.rng.random_bool(0.7) { 0..KEYS } else { start..seat.rng.random_range(start..KEYS) + 1 };
+    let spec = if seat.rng.random_bool(0.3) { ONLY_KEYS } else { WHOLE_ROWS };
+    let of_blocks = scan(&txn, &numbers, Some(spec.clone())).await?;
+    let of_rows = Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| pair(&spec, &row.key, &row.value)));
+    if of_blocks != of_rows {
+        seat.world.fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
+    }
+    Ok("snapshots read twice")
+}
+
+impl Blocks {
+    async fn load(&self, client: &kv::Client, seat: &Seat) -> Result<&'static str, Error> {
+        let numbers = {
+            let mut notes = self.0.lock();
+            notes.loads += 1;
+            KEYS + notes.loads * LOAD_ROWS..KEYS + (notes.loads + 1) * LOAD_ROWS
+        };
+        // Leaves an empty block that the load has to drop.
+        scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?;
+        let mut rows = Rows::default();
+        numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));
+        match client.load_in_background(rows, true).await {
+            Err(Error::AlreadyExists { .. }) => {
+                seat.world.fail(format!("the load of {numbers:?} has met its own rows"))
+            }
+            loaded => loaded?,
+        }
+        self.0.lock().loaded.push(numbers.clone());
+        if scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?.len() as u64 != LOAD_ROWS {
+            seat.world.fail(format!("the load of {numbers:?} is not seen"));
+        }
+        Ok("files ingested")
+    }
+}
+
+impl Workload<kv::Client> for Blocks {
+    fn prepare(self: Arc<Self>, client: kv::Client) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async move { client.timestamp().await.map(drop).map_err(|error| error.to_string()) })
+    }
+
+    fn session(self: Arc<Self>, client: kv::Client, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while !self.0.lock().stopped {
+                let done = match seat.rng.random_range(0..20) {
+                    0..11 => write(&client, &mut seat).await,
+                    11 => self.load(&client, &seat).await,
+                    _ => compare(&client, &mut seat).await,
+                };
+                seat.world.count(done.unwrap_or("operations refused"), 1);
+                let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
+                seat.world.sleep(seat.owner, pause).await;
+            }
+        })
+    }
+
+    fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
+        let ahead = KEYS + self.0.lock().loads * LOAD_ROWS;
+        Some(key(rng.random_range(0..KEYS) + if rng.random_bool(0.7) { 0 } else { ahead }))
+    }
+
+    fn stop(&self) {
+        self.0.lock().stopped = true;
+    }
+
+    fn judge(self: Arc<Self>, client: kv::Client, _: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
+        Box::pin(async move {
+            let loaded = self.0.lock().loaded.clone();
+            let rows = async { scan(&client.begin().await?, &(KEYS..u64::MAX), None).await };
+            let rows = rows.await.map_err(|error| error.to_string())?;
+            let lost = loaded
+                .into_iter()
+                .flatten()
+                .find(|number| rows.binary_search_by(|row| row.key.cmp(&key(*number))).is_err());
+            Ok(lost.map_or(Ok(()), |number| Err(format!("row {number} of an acknowledged load is gone"))))
+        })
+    }
+}

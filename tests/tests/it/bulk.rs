@@ -1,0 +1,68 @@
+//! Ingested files and column blocks on real processes.
+
+use bytes::Bytes;
+use futures::SinkExt;
+use tests::cluster::{Cluster, refusal, rows};
+use tokio_postgres::Client;
+
+/// Copies rows `(id, id % 7, 200 digits)` into a table.
+pub async fn copy(client: &Client, table: &str, ids: impl Iterator<Item = u32>) -> Result<u64, tokio_postgres::Error> {
+    let mut sink = std::pin::pin!(client.copy_in(&format!("COPY {table} FROM STDIN")).await?);
+    for ids in Vec::from_iter(ids).chunks(500) {
+        sink.send(Bytes::from(String::from_iter(ids.iter().map(|id| format!("{id}\t{}\t{id:0200}\n", id % 7)))))
+            .await?;
+    }
+    sink.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
+    let mut cluster = Cluster::launch_with(3, &[], true);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
+    copy(&client, "t", (1..=14_000).rev()).await.unwrap();
+    rows(&client, "COMMIT").await;
+    rows(&client, "CREATE UNIQUE INDEX ON t (s)").await;
+    rows(&client, "BEGIN; TRUNCATE t").await;
+    copy(&client, "t", 1..=5_000).await.unwrap();
+    cluster.cut_power(&[0, 1, 2]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "14000|42000");
+    assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 0, lpad('9999', 200, '0'))").await, "23505");
+    cluster.nodes()[0].ctl(&["region", "verify", "--all"]).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scans_of_column_blocks_see_every_change() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let (client, earlier) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
+    copy(&client, "t", 1..=21_000).await.unwrap();
+    rows(&client, "SAVEPOINT twice").await;
+    let twice = copy(&client, "t", 21_000..23_000).await.unwrap_err();
+    assert_eq!(twice.code().map(|code| code.code()), Some("23505"));
+    rows(&client, "ROLLBACK TO twice; COMMIT").await;
+    let totals = "SELECT count(*), sum(n), count(s) FROM t";
+    assert_eq!(rows(&client, "SELECT count(*) FROM t").await, "21000");
+    assert_eq!(rows(&earlier, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {totals}")).await, "21000|63000|21000");
+    assert!(crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] > 4e6);
+    for (change, expected) in [
+        ("UPDATE t SET n = n + 5, s = NULL WHERE id = 77", "21000|63005|20999"),
+        ("DELETE FROM t WHERE id BETWEEN 701 AND 1400", "20300|60905|20299"),
+        ("INSERT INTO t VALUES (0, 1, ''), (800, 1, ''), (99999, 1, '')", "20303|60908|20302"),
+        ("UPDATE t SET n = n + 1 WHERE id BETWEEN 2001 AND 5000", "20303|63908|20302"),
+    ] {
+        rows(&client, change).await;
+        for _ in 0..2 {
+            assert_eq!(rows(&client, totals).await, expected, "after {change}");
+        }
+        assert_eq!(rows(&earlier, totals).await, "21000|63000|21000", "the old snapshot after {change}");
+    }
+    rows(&earlier, "COMMIT").await;
+    rows(&client, "ALTER TABLE t DROP n, ADD n int DEFAULT 2").await;
+    assert_eq!(rows(&client, totals).await, "20303|40606|20302");
+}

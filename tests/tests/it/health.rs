@@ -1,0 +1,68 @@
+//! What probes, clients and the log say while nodes are cut off, die and drain.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use rustix::process::Signal;
+use tests::{
+    cluster::{Cluster, Node, READY_LIMIT, refusal, rows},
+    wait,
+};
+
+/// The promised 5 s, and time for the test's own processes on a busy machine.
+const NOTICED_WITHIN: Duration = Duration::from_secs(8);
+
+async fn until_readyz_says(node: &Node, wanted: &str, limit: Duration) {
+    wait::until(wanted, limit, || async {
+        let said = node.get("http", "/readyz", &[]).unwrap_or_else(|error| error.to_string());
+        ensure!(said.contains(wanted), "{said}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_lives_and_is_not_ready() {
+    let cluster = Cluster::start_ready(3).await;
+    let node = &cluster.nodes()[0];
+    until_readyz_says(node, "ok\n", READY_LIMIT).await;
+    (1..3).for_each(|other| cluster.pause(other));
+    until_readyz_says(node, "503", NOTICED_WITHIN).await;
+    node.get("http", "/healthz", &[]).unwrap();
+    (1..3).for_each(|other| cluster.resume(other));
+    until_readyz_says(node, "ok\n", READY_LIMIT).await;
+}
+
+#[tokio::test]
+async fn a_dead_founder_neither_holds_up_wait_ready_nor_warns() {
+    let mut cluster = Cluster::start_ready(3).await;
+    cluster.kill_all(&[0, 1, 2]);
+    (0..2).for_each(|index| cluster.start(index));
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).unwrap();
+    let log = cluster.nodes()[0].log() + &cluster.nodes()[1].log();
+    assert!(
+        log.lines().any(|line| line.contains("a peer is away") && line.contains(&cluster.nodes()[2].address())),
+        "{log}"
+    );
+    let loud = Vec::from_iter(
+        log.lines().filter(|line| [" WARN ", " ERROR ", "Error(", "source:"].iter().any(|mark| line.contains(mark))),
+    );
+    assert!(loud.is_empty(), "{loud:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_draining_node_ends_sessions_between_transactions() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let node = &cluster.nodes()[0];
+    let (writer, sleeper) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    rows(&writer, "CREATE TABLE t (id int)").await;
+    rows(&writer, "BEGIN; INSERT INTO t VALUES (1)").await;
+    rows(&sleeper, "BEGIN").await;
+    node.signal(Signal::TERM);
+    until_readyz_says(node, "draining", NOTICED_WITHIN).await;
+    let (_, ended) =
+        tokio::join!(rows(&writer, "INSERT INTO t VALUES (2); COMMIT"), refusal(&sleeper, "SELECT pg_sleep(100)"));
+    assert_eq!(ended, "57P01");
+    assert!(cluster.terminate(0).success());
+    assert_eq!(rows(&cluster.nodes()[1].connect().await.unwrap(), "SELECT count(*) FROM t").await, "2");
+}

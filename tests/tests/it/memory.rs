@@ -1,0 +1,46 @@
+//! `--memory` on a real process.
+
+use tests::cluster::{Cluster, Node, refusal, rows};
+
+/// A figure of `/proc/PID/status`, in MiB.
+fn mib(node: &Node, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
+    status.lines().find_map(|line| line.strip_prefix(field)?.trim_end_matches("kB").trim().parse::<u64>().ok()).unwrap()
+        >> 10
+}
+
+#[tokio::test]
+async fn a_statement_that_wants_too_much_gets_53200() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let (greedy, modest) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    rows(&modest, "CREATE TABLE t (id int); BEGIN; INSERT INTO t VALUES (1)").await;
+    for sql in [
+        "WITH RECURSIVE r (n, s) AS (SELECT 1, repeat('x', 100000) UNION ALL SELECT n + 1, s FROM r WHERE n < 10000) SELECT count(s) FROM r",
+        "SELECT cardinality(array_agg(repeat('x', 100000) || n)) FROM generate_series(1, 10000) AS n",
+        "SELECT length(repeat('x', 900000000))",
+        "SELECT generate_series(1, 20000000)",
+    ] {
+        assert_eq!(refusal(&greedy, sql).await, "53200", "{sql}");
+        let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
+        assert!(peak <= 512, "{peak} MiB after {sql}");
+    }
+    rows(&modest, "COMMIT").await;
+    assert_eq!(rows(&greedy, "SELECT length(repeat('x', 9000000)) FROM t").await, "9000000");
+}
+
+#[tokio::test]
+async fn five_hundred_idle_connections_cost_less_than_50_mb() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let (before, mut sessions) = (mib(node, "RssAnon:"), Vec::new());
+    for _ in 0..500 {
+        let session = node.connect().await.unwrap();
+        rows(&session, "SELECT 1").await;
+        sessions.push(session);
+    }
+    let cost = mib(node, "RssAnon:").saturating_sub(before);
+    println!("500 idle connections: {cost} MiB");
+    assert!(cost << 20 <= 50_000_000, "{cost} MiB");
+}
