@@ -29,7 +29,13 @@ pub fn exposition(server: &Server) -> String {
     if server.node.store().is_some() {
         families.extend(server.node.store_handle().metrics().gather());
     }
-    families.extend(prometheus::gather());
+    families.extend(prometheus::gather().into_iter().map(|mut family| {
+        // Prometheus keeps the suffix `_count` for histograms, and raft-engine uses it for gauges.
+        if let Some(counted) = family.get_name().strip_suffix("_count") {
+            family.set_name(format!("{counted}s").replace("entrys", "entries"));
+        }
+        family
+    }));
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "the metrics cannot be written");
         String::new()

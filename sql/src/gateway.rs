@@ -32,6 +32,7 @@ use crate::{
     sequence::Pools,
     sequence::Sequences,
     session::{Backend, Session, Startup, backend::Backends, plan::StatementPlanner, search_path::SeenCatalogs},
+    statistics::Statistics,
     table_locks::{Modes, SessionId, record::Holder},
     work::RowIds,
 };
@@ -64,6 +65,7 @@ pub struct Gateway {
     seen_catalogs: SeenCatalogs,
     row_ids: RowIds,
     pools: Arc<Pools>,
+    statistics: Arc<Statistics>,
     backends: Arc<Backends>,
     channels: Arc<Channels>,
     id: OnceLock<u64>,
@@ -85,6 +87,7 @@ impl Gateway {
         let channels = Channels::new(config.clone());
         let started_us = config.clock.wall_us();
         Arc::new(Gateway {
+            statistics: Arc::new(Statistics::new(config.clone())),
             config,
             catalog: OnceLock::new(),
             planner: StatementPlanner::default(),
@@ -111,6 +114,7 @@ impl Gateway {
             return Err(SqlError::internal("the gateway was started twice"));
         }
         let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
+        self.config.spawn.spawn(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
         self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
         self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
         let gateway = Arc::downgrade(self);
@@ -308,6 +312,9 @@ impl Gateway {
     }
     pub(crate) fn planner(&self) -> &StatementPlanner {
         &self.planner
+    }
+    pub(crate) fn statistics(&self) -> &Arc<Statistics> {
+        &self.statistics
     }
     pub(crate) fn row_ids(&self) -> &RowIds {
         &self.row_ids

@@ -44,6 +44,7 @@ pub mod row_engine;
 pub mod sequence;
 pub mod session;
 pub mod statement;
+pub mod statistics;
 pub mod table_locks;
 pub mod types;
 pub mod work;

@@ -269,7 +269,7 @@ impl Replica {
     /// A message for this replica arrived.
     pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
         if let Err(reason) = self.try_receive(now, envelope) {
-            warn!(
+            info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"
             );

@@ -28,6 +28,8 @@ pub struct Maintenance {
     pub alone: Option<&'static str>,
     /// What it names; nothing for the whole database.
     pub kept: Vec<Kept>,
+    /// ANALYZE, or VACUUM with that option.
+    pub analyzes: bool,
 }
 
 fn name(relation: &RangeVar) -> RelationName {
@@ -57,7 +59,10 @@ impl Maintenance {
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
             return Err(Error::internal("not one statement"));
         };
-        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept });
+        let is_analyze =
+            |option: &Node| matches!(option, Node::DefElem(said) if said.defname.as_deref() == Some("analyze"));
+        let analyzes = matches!(&statement.node, Node::VacuumStmt(said) if !said.is_vacuumcmd || said.options.iter().flatten().any(is_analyze));
+        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes });
         match &statement.node {
             Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),
             Node::VacuumStmt(analyze) => said("ANALYZE", None, tables(&analyze.rels)),

@@ -40,7 +40,9 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     let (schema, name) = name.split_once('.').unwrap_or((PG_CATALOG, name));
     let column = |column: &'static str| {
         let (name, oid) = column.rsplit_once(' ')?;
-        Some((name, oid.parse().ok()?))
+        // The engine cannot print `anyarray`. The lists of `pg_stats` print the same as `text[]`.
+        let oid = oid.parse().ok()?;
+        Some((name, if is_view && oid == rupg_types::oid::ANYARRAY { rupg_types::oid::TEXT_ARRAY } else { oid }))
     };
     let columns = columns.split(", ").map(column).collect::<Option<_>>()?;
     Some(SystemRelation { schema, name, oid: oid.parse().ok()?, is_view, columns })

@@ -139,6 +139,9 @@ async fn delete_in(client: &Client, txn: &Txn, garbage: Garbage) -> SqlResult<()
     client.finish_transactions(&garbage.keys(), &keyspace_range(SQL_KEYSPACE)).await?;
     client.delete_range_unsafe(&garbage.keys()).await?;
     txn.delete(garbage.note())?;
+    if let Garbage::Storage(storage_id) = garbage {
+        crate::statistics::forget(txn, storage_id)?;
+    }
     commit(txn).await?;
     Ok(())
 }

@@ -384,7 +384,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
     versioned(&record)
 }
 
-pub(super) fn versioned(record: &impl Message) -> Bytes {
+pub(crate) fn versioned(record: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + record.encoded_len());
     out.put_u8(VERSION);
     record.encode(&mut out).expect("a BytesMut grows");
@@ -395,7 +395,7 @@ pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
 }
 
-pub(super) fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
+pub(crate) fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
     let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
     if *version != VERSION {
         return Err(corrupt(format!("its format is {version}, this build knows {VERSION}")));

@@ -15,6 +15,7 @@
 //!   table 12 roles         0                         → all of them (role.rs)
 //!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
 //!   table 14 backup holds  id u64                    → the last renewal         see `crate::backup::hold`
+//!   table 15 statistics    storage id u32            → counts, a sample         see `crate::statistics`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
@@ -53,7 +54,8 @@ pub(crate) const OBJECTS: u32 = 11;
 const ROLES: u32 = 12;
 const PROTECTIONS: u32 = 13;
 pub(crate) const BACKUP_HOLDS: u32 = 14;
-/// The system tables that a backup has. The others are about sessions and gateways of one cluster.
+pub(crate) const STATISTICS: u32 = 15;
+/// The system tables that a backup has. The others are about one cluster, or are made again.
 pub(crate) const BACKED_UP: [u32; 8] =
     [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 

@@ -157,10 +157,12 @@ pub fn physical_plans() -> u64 {
     PHYSICAL_RUNS.load(Ordering::Relaxed)
 }
 
-/// The physical plan of an optimised logical one, whose holes read from `slot`.
-pub async fn physical(plan: &LogicalPlan, slot: &Slot) -> Result<Arc<dyn ExecutionPlan>> {
+/// The physical plan of an optimised logical one, whose holes read from `slot`. `ordered`: each join has its smaller input on the left.
+pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<Arc<dyn ExecutionPlan>> {
     PHYSICAL_RUNS.fetch_add(1, Ordering::Relaxed);
-    let state = state_with(slot);
+    let mut state = state_with(slot);
+    // One hash table for all partitions: the larger input is then not copied.
+    state.config_mut().options_mut().optimizer.repartition_joins = !ordered;
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
         Arc::new(ValuesPlanner),
         Arc::new(LookupPlanner),

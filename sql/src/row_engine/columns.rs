@@ -31,6 +31,7 @@ use crate::{
         explain::explain_columns,
     },
     session::{Backend, Field},
+    statistics::Statistics,
     types::FormatSettings,
     work::Work,
 };
@@ -58,7 +59,7 @@ fn reads_system(plan: &RowPlan) -> bool {
 pub async fn by_columns(
     plan: &Arc<RowPlan>,
     work: &mut Work<'_>,
-    (backend, clock): (&Arc<Backend>, &Arc<dyn kv::Clock>),
+    (backend, clock, statistics): (&Arc<Backend>, &Arc<dyn kv::Clock>, &Statistics),
     caller: &mut dyn Caller,
 ) -> SqlResult<Given> {
     let [part @ Part { apart: false, .. }] = &plan.parts[..] else { return Err(refused()) };
@@ -75,13 +76,16 @@ pub async fn by_columns(
         return Err(refused());
     }
     let facts = Arc::new(run::facts(plan, work.settings, work.now_us, backend));
-    let mut tree = part.statement.settled(&run::parameters(plan, work)?, &facts)?;
+    let parameters = run::parameters(plan, work)?;
+    let mut tree = memory::bounded(None, || part.statement.settled(&parameters, &facts))?;
     let on_locked = match plan.locks {
         true => locks::on_locked(&names::texts(&plan.sql, &plan.catalog))?,
         false => OnLocked::Wait,
     };
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
-    let context = Surroundings { statement, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
+    let statistics = &statistics.of(tables).await?;
+    let context =
+        Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
     if plan.locks {
         lock_inner(&mut tree, &context, work).await?;
     }
@@ -100,7 +104,6 @@ pub async fn by_columns(
     }
     let source = binder::write(&context, &tree, &change.table, New::All)?;
     let within = Within::client(&plan.sql);
-    let parameters = run::parameters(plan, work)?;
     let mut run = Run::new(plan, parameters, work, (backend, super::MAX_BYTES, within), caller);
     run.columns = Some(source);
     run.shown(work).await.map(Given::Rows)
@@ -111,6 +114,7 @@ pub async fn explained(
     plan: &RowPlan,
     (settings, now_us): (&FormatSettings, i64),
     (backend, clock, client): (&Arc<Backend>, &Arc<dyn kv::Clock>, &kv::Client),
+    statistics: &Statistics,
 ) -> SqlResult<Vec<String>> {
     let [part @ Part { apart: false, .. }] = &plan.parts[..] else { return Err(refused()) };
     if plan.calls || reads_system(plan) || !part.statement.is_plain() {
@@ -120,7 +124,9 @@ pub async fn explained(
     let tree = memory::bounded(None, || part.statement.settled(&[], &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let on_locked = OnLocked::Wait;
-    let context = Surroundings { statement, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
+    let statistics = &statistics.of(tables).await?;
+    let context =
+        Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
     let Some(change) = &part.change else {
         return explain_columns(&binder::query(&context, &tree)?, client, None).await;
     };

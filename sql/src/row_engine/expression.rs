@@ -9,6 +9,7 @@ use crate::{
     catalog::{Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor},
     error::{SqlError, SqlResult, SqlState},
     eval::Env,
+    memory,
     name::quoted,
     types::{ColumnType, Datum, PgType, values},
 };
@@ -160,10 +161,12 @@ impl Expression {
             let row = columns.iter().map(|(at, column_type)| values::value(&env.row[*at], *column_type));
             tables.insert(*oid, vec![row.collect::<SqlResult<Vec<_>>>()?]);
         }
-        let value = match self.statement.write() {
-            None => self.statement.run(&run, &tables.into())?.pop().and_then(|mut row| row.pop()),
-            Some(_) => self.statement.run_write(&run, &tables.into())?.pop().and_then(|mut row| row.new.pop()),
-        };
+        let value = memory::bounded(None, || {
+            Ok(match self.statement.write() {
+                None => self.statement.run(&run, &tables.into())?.pop().and_then(|mut row| row.pop()),
+                Some(_) => self.statement.run_write(&run, &tables.into())?.pop().and_then(|mut row| row.new.pop()),
+            })
+        })?;
         values::datum(value.ok_or_else(|| SqlError::internal("an expression without a value"))?, self.gives)
     }
 }

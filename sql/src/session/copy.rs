@@ -503,6 +503,7 @@ impl Session {
         let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
         let done = self.copy_end(&mut copy).await;
         let (count, single) = (copy.count, copy.single);
+        self.gateway.statistics().changed(copy.target.table.id, count);
         self.copied(copy, done)?;
         self.copy_in = None;
         if single {

@@ -76,7 +76,8 @@ impl Session {
                 (lines, true) => lines,
                 (lines, false) => {
                     let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
-                    let over_columns = row_engine::explained(plan, (&settings, now_us), around).await;
+                    let over_columns =
+                        row_engine::explained(plan, (&settings, now_us), around, self.gateway.statistics()).await;
                     over_columns.or_else(|error| {
                         if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED { Ok(lines) } else { Err(error) }
                     })?

@@ -395,6 +395,7 @@ impl Session {
         let running = match &statement.kind {
             PlanKind::Key(key_plan) if key_plan.writes() => {
                 let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
+                gateway.statistics().changed(key_plan.target().table.id, rows.count as u64);
                 let tag = Tag::Fixed(key_tag(key_plan, rows.count));
                 few(shape, rows, tag)
             }
@@ -428,10 +429,16 @@ impl Session {
     ) -> SqlResult<Running> {
         let (guard, backend) = (self.guard(), Arc::clone(&self.backend));
         let clock = Arc::clone(&self.gateway.config().clock);
+        let statistics = Arc::clone(self.gateway.statistics());
         let kind = plan.change().map(|change| change.kind).or(plan.told.kind);
         let tag = |rows: &keyrun::Rows| match (plan.told.tag, kind) {
             (Some(tag), _) => Tag::Fixed(tag.to_owned()),
-            (None, Some(kind)) => Tag::Fixed(row_tag(kind, rows.count)),
+            (None, Some(kind)) => {
+                for (_, table) in plan.change().iter().flat_map(|change| &change.members) {
+                    statistics.changed(table.id, rows.count as u64);
+                }
+                Tag::Fixed(row_tag(kind, rows.count))
+            }
             (None, None) => Tag::Select,
         };
         let written = || work.reader.main().write_count();
@@ -453,7 +460,7 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
-        let run = row_engine::by_columns(plan, work, (&backend, &clock), self);
+        let run = row_engine::by_columns(plan, work, (&backend, &clock, &statistics), self);
         match guard.run(Box::pin(run)).await {
             Ok(Given::Stream(rows)) => return Ok(stream(shape, Source::Query(rows))),
             Ok(Given::Batches(batches)) => return Ok(given(Running::with_tag(Tag::Select), shape, batches)),

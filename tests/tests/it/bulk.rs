@@ -66,3 +66,27 @@ async fn scans_of_column_blocks_see_every_change() {
     rows(&client, "ALTER TABLE t DROP n, ADD n int DEFAULT 2").await;
     assert_eq!(rows(&client, totals).await, "20303|40606|20302");
 }
+
+#[tokio::test]
+async fn statistics_come_by_themselves_and_change_plans() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "BEGIN; CREATE TABLE big (id int PRIMARY KEY, n int, s text); CREATE TABLE small AS SELECT 3 AS n")
+        .await;
+    copy(&client, "big", 1..=3_000).await.unwrap();
+    rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
+    let plan = async |condition: &str| rows(&client, &format!("EXPLAIN SELECT count(*) FROM big {condition}")).await;
+    let choices = async || {
+        let by_index =
+            [plan("WHERE n = 3").await.contains("by common"), plan("WHERE s > '1'").await.contains("by rare")];
+        let join = plan("JOIN small USING (n)").await;
+        (by_index, join.find("RegionScan: small") < join.find("RegionScan: big"))
+    };
+    assert_eq!(choices().await, ([true, false], false), "without statistics");
+    tests::wait::until("the plans follow the statistics", tests::cluster::READY_LIMIT, || async {
+        let now = choices().await;
+        anyhow::ensure!(now == ([false, true], true), "{now:?}");
+        Ok(())
+    })
+    .await;
+}

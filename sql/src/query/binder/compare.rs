@@ -136,3 +136,13 @@ impl Held {
         self.key().is_ok_and(|key| key == self.expr)
     }
 }
+
+/// IS [NOT] DISTINCT FROM, as a plain comparison of keys that are never NULL.
+///
+/// DataFusion has one rule for NULL keys in a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so it must not see its own operator.
+pub(super) fn distinct(not: bool, left: &Held, right: &Held) -> Option<Df> {
+    let (one, other) = pair(left, right)?;
+    let [one, other] = [one, other]
+        .map(|expr| function::call("null_safe", Work::NullSafe, vec![Held { expr, form: left.form }], left.form));
+    Some(if not { one.eq(other) } else { one.not_eq(other) })
+}

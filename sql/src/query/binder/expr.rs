@@ -109,10 +109,7 @@ impl Binder<'_> {
                 Some(Held { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
             }
             ExprKind::Distinct { not, args, .. } => match &args[..] {
-                [a, b] => {
-                    let operator = if *not { Operator::IsNotDistinctFrom } else { Operator::IsDistinctFrom };
-                    compare::compared(operator, &self.scalar(a)?, &self.scalar(b)?).map(truth)
-                }
+                [a, b] => compare::distinct(*not, &self.scalar(a)?, &self.scalar(b)?).map(truth),
                 _ => None,
             },
             ExprKind::ScalarArrayOp { func, any, args } => self.listed(*func, *any, args)?.map(truth),

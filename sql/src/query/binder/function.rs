@@ -8,6 +8,7 @@ use std::{
 use arrow::{
     array::{Array, ArrayRef, AsArray, BinaryBuilder, Float64Array, Int64Array},
     datatypes::{DataType, FieldRef, Float32Type, Float64Type, Int32Type, Int64Type},
+    row::{RowConverter, SortField},
 };
 use datafusion::{
     common::{Result, ScalarValue},
@@ -40,6 +41,8 @@ pub(super) enum Work {
     Held,
     /// Bytes that compare as the value does.
     Key,
+    /// Bytes that are equal when Arrow finds the values equal, or both are NULL.
+    NullSafe,
     /// A number that compares as a float does: −0 is 0, NaN the greatest.
     FloatKey,
     /// The float of such a number.
@@ -57,7 +60,7 @@ pub(super) fn called(name: &str, work: Work, arguments: Vec<Held>, form: ColumnT
         if arguments.is_empty() { Signature::nullary(volatility) } else { Signature::any(arguments.len(), volatility) };
     let (exprs, forms) = arguments.into_iter().map(|argument| (argument.expr, argument.form)).unzip();
     let gives = match work {
-        Work::Key => Arc::new(arrow::datatypes::Field::new("", DataType::Binary, true)),
+        Work::Key | Work::NullSafe => Arc::new(arrow::datatypes::Field::new("", DataType::Binary, true)),
         _ => field("", form),
     };
     ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), work, forms, form, gives, signature }).call(exprs)
@@ -164,6 +167,11 @@ impl PgFunction {
                     }
                 }
                 Ok(Arc::new(keys.finish()))
+            }
+            Work::NullSafe => {
+                let converter = RowConverter::new(vec![SortField::new(arguments[0].data_type().clone())]);
+                let keys = converter.and_then(|converter| converter.convert_columns(arguments)?.try_into_binary());
+                Ok(Arc::new(keys.map_err(|error| SqlError::internal(error.to_string()))?))
             }
             Work::FloatKey => {
                 let floats: Float64Array = match arguments[0].data_type() {

@@ -63,6 +63,7 @@ use self::held::Held;
 use super::{
     engine,
     failure::from_datafusion,
+    join_order,
     lookup::separate::{Numbers, separate},
     plan::Rows,
     run::{self, Run, Slot},
@@ -73,6 +74,7 @@ use crate::{
     catalog::{CatalogSnapshot, Table},
     error::{SqlError, SqlResult, SqlState},
     session::Backend,
+    statistics::Known,
     types::ColumnType,
 };
 
@@ -85,6 +87,8 @@ pub struct Surroundings<'a> {
     pub facts: &'a Arc<Facts>,
     /// The tables that it names, by their oids in it.
     pub tables: &'a [(u32, Table)],
+    /// What is known of their rows.
+    pub statistics: &'a Known,
     /// The table that is written stands for this one alone, of those whose rows are its own.
     pub member: Option<&'a Table>,
     /// For sequences.
@@ -118,6 +122,8 @@ pub fn query(context: &Surroundings<'_>, tree: &Query) -> SqlResult<Plan> {
 /// A bound statement, optimised. It can run more than once, at different snapshots.
 pub struct Plan {
     logical: LogicalPlan,
+    /// The joins have their smaller input on the left.
+    ordered: bool,
     /// Forms of its columns.
     pub forms: Vec<ColumnType>,
     /// A row of a table may come more than once.
@@ -141,19 +147,19 @@ impl Plan {
         };
         let logical = caught(|| {
             let plan = separate(plan, &mut Numbers::default())?;
-            run::cut(engine::optimise(&plan)?)
+            join_order::order(run::cut(engine::optimise(&plan)?)?)
         })?;
-        let logical = logical.map_err(planned)?;
+        let (ordered, logical) = logical.map(|plan| (plan.transformed, plan.data)).map_err(planned)?;
         let joins = logical.exists(several).map_err(planned)?;
         let forms = columns.iter().map(|held| held.form).collect();
         let (clock, backend) = (Arc::clone(context.clock), Arc::clone(context.backend));
-        Ok(Plan { logical, forms, joins, locks: None, clock, backend })
+        Ok(Plan { logical, ordered, forms, joins, locks: None, clock, backend })
     }
 
     /// Starts a run. 0A000 for what DataFusion has no operator for.
     pub async fn start(&self, reader: Reader) -> SqlResult<Rows> {
         let (slot, source) = (Slot::new(), Source::new(reader, Arc::clone(&self.clock), Arc::clone(&self.backend)));
-        let physical = engine::physical(&self.logical, &slot).await.map_err(planned)?;
+        let physical = engine::physical(&self.logical, self.ordered, &slot).await.map_err(planned)?;
         source.reader().profile().into_iter().for_each(|profile| profile.runs(&physical));
         slot.fill(Arc::new(Run { source: Arc::new(source) }));
         let stream = execute_stream(physical, engine::task_context(&slot)).map_err(from_datafusion)?;
@@ -162,7 +168,7 @@ impl Plan {
 
     /// The physical plan, for EXPLAIN.
     pub async fn physical(&self) -> SqlResult<Arc<dyn ExecutionPlan>> {
-        engine::physical(&self.logical, &Slot::new()).await.map_err(planned)
+        engine::physical(&self.logical, self.ordered, &Slot::new()).await.map_err(planned)
     }
 }
 

@@ -39,7 +39,7 @@ const KNOWN: [&str; 20] = [
 ];
 
 /// There is nothing that would be a row of theirs.
-const EMPTY: [&str; 38] = [
+const EMPTY: [&str; 37] = [
     "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
@@ -71,7 +71,6 @@ const EMPTY: [&str; 38] = [
     "pg_statistic",
     "pg_statistic_ext",
     "pg_statistic_ext_data",
-    "pg_stats",
     "pg_stats_ext",
     "pg_stats_ext_exprs",
     "pg_subscription",

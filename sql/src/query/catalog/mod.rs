@@ -19,6 +19,7 @@ pub mod privileges;
 pub mod relations;
 pub mod roles;
 pub mod sequences;
+pub mod statistics;
 pub mod table;
 
 use std::sync::Arc;
@@ -47,8 +48,18 @@ pub async fn table(
     if let Some(view) = cluster::View::named(schema, name) {
         return Ok(Arc::new(cluster::fetch(view, client, snapshot).await?));
     }
+    if (schema, name) == (PG_CATALOG, "pg_stats") {
+        return statistics::pg_stats(snapshot, client).await.map(Arc::new);
+    }
     let table = kept::table(snapshot, name, || system_table(snapshot, schema, name));
-    table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))
+    let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+    let reads_sizes =
+        wanted.columns.iter().any(|(column, _, read)| *read && matches!(column.as_str(), "reltuples" | "relpages"));
+    if name == "pg_class" && reads_sizes {
+        statistics::with_sizes(&table, snapshot, client).await.map(Arc::new)
+    } else {
+        Ok(table)
+    }
 }
 
 /// A system table that is made of the snapshot alone.

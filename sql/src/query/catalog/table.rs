@@ -11,7 +11,7 @@ use crate::{
 pub type ColumnSpec = (&'static str, PgType);
 
 /// Some rows of a system table. What is not said of a row is NULL.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SystemTable {
     /// Names and types of the columns.
     columns: Vec<(&'static str, u32)>,

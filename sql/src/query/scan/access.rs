@@ -8,7 +8,9 @@
 //!   closed on both sides
 //! ```
 //!
-//! There are no statistics: a range of an index that is open on one side may well be most of the table, whose rows would then be
+//! That order holds for small tables and for tables without statistics. Otherwise the cheapest way wins, by the share of rows in its bounds.
+//!
+//! Without statistics a range of an index that is open on one side may well be most of the table, whose rows would then be
 //! fetched one by one, so such a range reads the table.
 
 use datafusion::logical_expr::Expr;
@@ -17,7 +19,12 @@ use super::bounds::{self, KeyBounds};
 use crate::{
     catalog::TableDescriptor,
     codec::{IndexCodec, KeyForm},
+    query::estimate,
+    statistics::{LEAST_ROWS, TableStatistics},
 };
+
+/// A row that is fetched by its key costs as much as so many rows of a scan.
+const FETCH_COST: f64 = 20.0;
 
 /// The bounds of a scan and the keys they bound.
 #[derive(Debug)]
@@ -47,13 +54,23 @@ impl Chosen {
         (self.is_points(), self.bounds.fixed.len(), closed)
     }
 
+    /// As a multiple of the cost of a whole scan.
+    fn cost(&self, filters: &[Expr], table: &TableDescriptor, statistics: &TableStatistics) -> f64 {
+        let used = self.bounds.fixed.len() + usize::from(self.bounds.lower.is_some() || self.bounds.upper.is_some());
+        let is_bound = |filter: &&Expr| {
+            self.form.columns().iter().take(used).any(|(at, _)| bounds::bounds_column(filter, &table.columns[*at].name))
+        };
+        let share = estimate::share(table, statistics, &Vec::from_iter(filters.iter().filter(is_bound)));
+        if self.index.is_some() { share * FETCH_COST } else { share }
+    }
+
     fn is_narrow(&self) -> bool {
         self.rank() > (false, 0, false)
     }
 }
 
 /// Chooses for conditions that all hold.
-pub fn choose(filters: &[Expr], table: &TableDescriptor) -> Chosen {
+pub fn choose(filters: &[Expr], table: &TableDescriptor, statistics: Option<&TableStatistics>) -> Chosen {
     let primary = Chosen::of(filters, table, KeyForm::primary(table), None);
     if primary.is_points() {
         return primary;
@@ -62,7 +79,16 @@ pub fn choose(filters: &[Expr], table: &TableDescriptor) -> Chosen {
         let codec = IndexCodec::new(table, index);
         Chosen::of(filters, table, codec.form().clone(), Some(codec))
     });
-    let best = secondary.filter(Chosen::is_narrow).max_by_key(Chosen::rank);
+    let secondary = Vec::from_iter(secondary.filter(|chosen| !chosen.bounds.is_empty()));
+    if let Some(statistics) = statistics.filter(|known| known.summary.rows >= LEAST_ROWS && !secondary.is_empty()) {
+        let costed = |chosen: Chosen| (chosen.cost(filters, table, statistics), chosen);
+        return secondary
+            .into_iter()
+            .map(costed)
+            .fold(costed(primary), |best, next| if next.0 < best.0 { next } else { best })
+            .1;
+    }
+    let best = secondary.into_iter().filter(Chosen::is_narrow).max_by_key(Chosen::rank);
     match best {
         Some(best) if best.rank() > primary.rank() => best,
         _ => primary,

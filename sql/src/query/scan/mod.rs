@@ -35,6 +35,7 @@ use datafusion::{
 
 use crate::{
     catalog::{Table, TableDescriptor},
+    statistics::TableStatistics,
     types::arrow as mapping,
 };
 
@@ -42,23 +43,22 @@ use crate::{
 #[derive(Debug)]
 pub struct RegionTable {
     table: Table,
-    /// Positions in the descriptor of the schema's columns.
-    columns: Vec<usize>,
     schema: SchemaRef,
     constraints: Constraints,
+    statistics: Option<Arc<TableStatistics>>,
 }
 
 impl RegionTable {
-    /// The table's visible columns; with `hidden` the row id too.
-    pub fn new(table: Table, hidden: bool) -> Self {
-        let columns: Vec<usize> = (0..table.columns.len()).filter(|at| hidden || !table.columns[*at].hidden).collect();
-        let schema = Arc::new(schema_of(&table, &columns));
-        let key: Option<Vec<usize>> =
-            table.key.iter().map(|at| columns.iter().position(|column| column == at)).collect();
-        let constraints = key.map(|key| vec![Constraint::PrimaryKey(key)]).unwrap_or_default();
-        RegionTable { table, columns, schema, constraints: Constraints::new_unverified(constraints) }
+    /// With all columns of the descriptor, hidden ones too.
+    pub fn new(table: Table, statistics: Option<Arc<TableStatistics>>) -> Self {
+        let schema = Arc::new(schema_of(&table, &Vec::from_iter(0..table.columns.len())));
+        let constraints = Constraints::new_unverified(vec![Constraint::PrimaryKey(table.key.clone())]);
+        RegionTable { table, schema, constraints, statistics }
     }
-
+    /// `None` until the table has been analysed.
+    pub fn statistics(&self) -> Option<&TableStatistics> {
+        self.statistics.as_deref()
+    }
     /// Its descriptor.
     pub fn descriptor(&self) -> &Table {
         &self.table
@@ -106,11 +106,8 @@ impl TableProvider for RegionTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let columns = match projection {
-            Some(projection) => projection.iter().map(|at| self.columns[*at]).collect(),
-            None => self.columns.clone(),
-        };
-        let chosen = access::choose(filters, &self.table);
+        let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
+        let chosen = access::choose(filters, &self.table, self.statistics());
         let scan = exec::RegionScan::new(Arc::clone(&self.table), columns, chosen, limit, state)?;
         Ok(Arc::new(scan))
     }

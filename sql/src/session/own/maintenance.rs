@@ -1,4 +1,4 @@
-//! VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT: the store does by itself what they ask for, so only what they name is looked at.
+//! ANALYZE collects statistics. For VACUUM, CLUSTER, REINDEX and CHECKPOINT the store does by itself what they ask for, so only what they name is looked at.
 
 use std::sync::Arc;
 
@@ -7,8 +7,9 @@ use pg::maintenance::{Kept, Maintenance, RelationName};
 
 use super::{OwnStatement, shared};
 use crate::{
-    catalog::CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    access::Securable,
+    catalog::{CatalogSnapshot, Table},
+    error::{Severity, SqlError, SqlResult, SqlState},
     session::{Session, TransactionStatus, portal::Running},
 };
 
@@ -28,9 +29,38 @@ impl OwnStatement for Maintenance {
             }
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            if self.analyzes {
+                analyze(session, &catalog, &self.kept).await?;
+            }
             Ok(Running::done(self.tag))
         })
     }
+}
+
+/// Analyses the named tables with their partitions, or all tables. A table of another owner is skipped with a warning.
+async fn analyze(session: &mut Session, catalog: &CatalogSnapshot, named: &[Kept]) -> SqlResult<()> {
+    let table = |kept: &Kept| {
+        if let Kept::Table((schema, name), _) = kept {
+            catalog.resolve(schema.as_deref(), name).ok().cloned()
+        } else {
+            None
+        }
+    };
+    let tables: Vec<Table> = match named {
+        [] => catalog.tables().cloned().collect(),
+        _ => named.iter().filter_map(table).flat_map(|table| catalog.descendants(table.id)).cloned().collect(),
+    };
+    let owns_database = catalog.check_owner(&Securable::database(&session.backend.database)).is_ok();
+    let statistics = Arc::clone(session.gateway.statistics());
+    for table in tables {
+        if owns_database || catalog.check_owner(&Securable::table(&table)).is_ok() {
+            session.guard().run(statistics.analyze(&table)).await?;
+        } else {
+            let message = format!("skipping \"{}\" --- only table or database owner can analyze it", table.name);
+            session.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        }
+    }
+    Ok(())
 }
 
 /// 42P01, 42703, 42809 and 3F000 for what is not there.

@@ -45,7 +45,9 @@ fn crates_open_with_an_essay() {
 
 #[test]
 fn every_crate_takes_the_workspace_lints() {
-    let manifests = source::files().into_iter().filter(|f| f.path.ends_with("/Cargo.toml"));
+    // The fuzzers are a workspace of their own.
+    let manifests =
+        source::files().into_iter().filter(|f| f.path.ends_with("/Cargo.toml") && f.path != "tests/fuzz/Cargo.toml");
     none(
         "[lints] workspace = true",
         manifests.filter(|f| !f.text.contains("[lints]\nworkspace = true")).map(|f| f.path).collect(),

@@ -47,6 +47,7 @@ const PURE: &[&str] = &[
     "sql/src/types/",
     "sql/src/login/",
     "server/src/backup/format.rs",
+    "sql/src/statistics/sample.rs",
     "sql/src/access/",
     "sql/src/catalog/acl.rs",
     "sql/src/catalog/sequence.rs",

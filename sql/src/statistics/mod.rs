@@ -1,0 +1,190 @@
+//! Statistics for the planner (manual, 14.2): row counts, distinct values, and a sample of rows.
+//!
+//! ```text
+//!   system table 15, index 0    storage id u32 → Summary
+//!                    index 1    storage id u32 → the sample, a sorted run of stored rows
+//! ```
+//!
+//! The planner runs conditions over the sample, so it also estimates patterns and correlated columns (`query::estimate`).
+//! Statistics change plans, never results. They are written outside of the session's transaction, and are no part of the catalog or of a backup.
+//!
+//! A gateway analyses a table by itself after enough changes by its own sessions, and when a join first reads the table.
+
+mod sample;
+
+use std::{collections::BTreeMap, num::NonZeroUsize, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use kv::{Client, Instant, Run, ScanOptions, Txn};
+use lru::LruCache;
+use parking_lot::Mutex;
+use proto::keyspace::{SQL_KEYSPACE, index_prefix, index_range};
+use tokio::sync::Notify;
+
+pub use self::sample::{ColumnSummary, Summary};
+use crate::{
+    GatewayConfig, SqlResult,
+    catalog::{LeasedCatalog, Table, record, store},
+    session::simple::others_first,
+};
+
+/// Below so many rows every plan is fast. Statistics then change no plan, and so no order of rows.
+pub(crate) const LEAST_ROWS: u64 = 1000;
+
+const SUMMARIES: u32 = 0;
+const SAMPLES: u32 = 1;
+/// A gateway sees the analyses of other gateways after this time at most.
+const CACHED_FOR: Duration = Duration::from_secs(10);
+/// Tables whose samples a gateway keeps: 64 MiB at most.
+const CACHED_TABLES: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
+/// Between two looks for changed tables: PostgreSQL's `autovacuum_naptime`.
+const NAP: Duration = Duration::from_secs(60);
+/// A table is analysed again after so many changes and a tenth of its rows, as by PostgreSQL's autovacuum.
+const LEAST_CHANGES: u64 = 50;
+/// Bytes of a page. Sessions on the same thread wait while a page is read.
+const PAGE_BYTES: u64 = 256 << 10;
+
+/// What is known of one table.
+#[derive(Debug)]
+pub struct TableStatistics {
+    /// Counts.
+    pub summary: Summary,
+    /// Stored rows, each drawn with the same chance.
+    pub sample: Run,
+}
+
+/// The statistics of a statement's tables, by storage id.
+pub type Known = BTreeMap<u32, Arc<TableStatistics>>;
+
+type Cached = (Instant, Option<Arc<TableStatistics>>);
+
+/// One gateway's cache and counters.
+pub struct Statistics {
+    config: GatewayConfig,
+    cached: Mutex<LruCache<u32, Cached>>,
+    /// Rows changed since the last analysis, by table id.
+    changes: Mutex<BTreeMap<u32, u64>>,
+    wanted: Notify,
+}
+
+fn key(index: u32, storage_id: u32) -> Bytes {
+    [&index_prefix(SQL_KEYSPACE, store::STATISTICS, index)[..], &storage_id.to_be_bytes()].concat().into()
+}
+
+/// Deletes the statistics of a storage id in `txn`.
+pub(crate) fn forget(txn: &Txn, storage_id: u32) -> SqlResult<()> {
+    Ok([SUMMARIES, SAMPLES].into_iter().try_for_each(|index| txn.delete(key(index, storage_id)))?)
+}
+
+/// The stored statistics of a table, if it was ever analysed.
+pub(crate) async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableStatistics>> {
+    let values = client.begin().await?.get_many(&[key(SUMMARIES, storage_id), key(SAMPLES, storage_id)]).await?;
+    let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
+    Ok(Some(TableStatistics {
+        summary: record::record_of(summary)?,
+        sample: Run::parse(sample.clone()).map_err(store::corrupt)?,
+    }))
+}
+
+/// The summaries of all analysed tables, by storage id.
+pub(crate) async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
+    let (txn, mut all) = (client.begin().await?, BTreeMap::new());
+    let mut scan =
+        txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, store::STATISTICS, SUMMARIES), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            let storage_id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a table's statistics"))?;
+            all.insert(u32::from_be_bytes(*storage_id), record::record_of(&value)?);
+        }
+    }
+    Ok(all)
+}
+
+impl Statistics {
+    pub(crate) fn new(config: GatewayConfig) -> Statistics {
+        Statistics {
+            config,
+            cached: Mutex::new(LruCache::new(CACHED_TABLES)),
+            changes: Mutex::default(),
+            wanted: Notify::new(),
+        }
+    }
+
+    /// A statement has changed rows of a table.
+    pub(crate) fn changed(&self, table: u32, rows: u64) {
+        *self.changes.lock().entry(table).or_default() += rows;
+    }
+
+    async fn of_table(&self, storage_id: u32) -> SqlResult<Option<Arc<TableStatistics>>> {
+        let now = self.config.clock.now();
+        if let Some((_, known)) = self.cached.lock().get(&storage_id).filter(|(at, _)| now.since(*at) < CACHED_FOR) {
+            return Ok(known.clone());
+        }
+        let known = read(&self.config.client, storage_id).await?.map(Arc::new);
+        self.cached.lock().put(storage_id, (now, known.clone()));
+        Ok(known)
+    }
+
+    /// For the planning of a statement. Where several tables meet, those without statistics are analysed in the background.
+    pub(crate) async fn of(&self, tables: &[(u32, Table)]) -> SqlResult<Known> {
+        let mut known = Known::new();
+        for (_, table) in tables {
+            match self.of_table(table.storage_id).await? {
+                Some(statistics) => drop(known.insert(table.storage_id, statistics)),
+                None if tables.len() > 1 => {
+                    self.changed(table.id, LEAST_CHANGES);
+                    self.wanted.notify_one();
+                }
+                None => {}
+            }
+        }
+        Ok(if known.values().any(|table| table.summary.rows >= LEAST_ROWS) { known } else { Known::new() })
+    }
+
+    /// Reads all committed rows of a table, and stores its statistics.
+    pub(crate) async fn analyze(&self, table: &Table) -> SqlResult<()> {
+        self.changes.lock().remove(&table.id);
+        let (reader, mut sampler) = (self.config.client.begin().await?, sample::Sampler::default());
+        let mut scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
+            others_first().await;
+        }
+        let (summary, sample) = sampler.finish(table)?;
+        let txn = self.config.client.begin().await?;
+        txn.put(key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
+        txn.put(key(SAMPLES, table.storage_id), sample.bytes().clone())?;
+        match store::commit(&txn).await {
+            // After a conflict, another analysis has just stored its result.
+            Err(error) if !error.is_retryable() => return Err(error.into()),
+            _ => self
+                .cached
+                .lock()
+                .put(table.storage_id, (self.config.clock.now(), Some(Arc::new(TableStatistics { summary, sample })))),
+        };
+        Ok(())
+    }
+
+    /// Analyses changed tables, one at a time, for ever.
+    pub(crate) async fn keep_fresh(self: Arc<Self>, catalog: Arc<LeasedCatalog>) {
+        loop {
+            futures::future::select(self.config.clock.sleep(NAP), std::pin::pin!(self.wanted.notified())).await;
+            let current = catalog.current();
+            self.changes.lock().retain(|id, _| current.by_id(*id).is_some());
+            let changed = Vec::from_iter(
+                self.changes.lock().iter().filter_map(|(id, rows)| Some((current.by_id(*id)?.clone(), *rows))),
+            );
+            for (table, changes) in changed {
+                if let Err(error) = self.analyze_if_stale(&table, changes).await {
+                    tracing::debug!(table = table.name, %error, "a table was not analysed");
+                }
+            }
+        }
+    }
+
+    async fn analyze_if_stale(&self, table: &Table, changes: u64) -> SqlResult<()> {
+        let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
+        let is_stale = self.of_table(table.storage_id).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
+        if is_stale { self.analyze(table).await } else { Ok(()) }
+    }
+}

@@ -1,0 +1,132 @@
+//! Drawing a sample in one pass, and what follows from the sample. PURE.
+//!
+//! The sample has the rows whose keys have the smallest hashes. So equal tables give equal statistics.
+
+use std::{
+    collections::{BinaryHeap, HashMap},
+    hash::{DefaultHasher, Hasher},
+};
+
+use bytes::Bytes;
+use kv::{Rows, Run};
+use prost::Message;
+
+use crate::{
+    SqlResult,
+    catalog::TableDescriptor,
+    codec::{TableCodec, table::alone},
+};
+
+/// Rows from which distinct values are estimated: as many as PostgreSQL takes by default.
+const DRAWN_ROWS: usize = 30_000;
+/// Bytes of these rows at most.
+const DRAWN_BYTES: usize = 16 << 20;
+/// Rows that are stored for the planner, which decodes them for every plan.
+const STORED_ROWS: usize = 1_000;
+/// Bytes of these rows at most.
+const STORED_BYTES: usize = 256 << 10;
+
+/// The counts of a table.
+#[derive(Clone, PartialEq, Message)]
+pub struct Summary {
+    /// Exact at the time of the analysis.
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+    /// Of the rows' keys and values, without compression.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// By column id.
+    #[prost(btree_map = "uint32, message", tag = "3")]
+    pub columns: std::collections::BTreeMap<u32, ColumnSummary>,
+}
+
+/// Estimates for one column.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct ColumnSummary {
+    /// The share of NULLs, 0 to 1.
+    #[prost(double, tag = "1")]
+    pub null_share: f64,
+    /// Distinct values in the table, without NULL.
+    #[prost(double, tag = "2")]
+    pub distinct: f64,
+    /// Average stored bytes of a value.
+    #[prost(uint32, tag = "3")]
+    pub width: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    summary: Summary,
+    drawn: BinaryHeap<(u64, Vec<u8>, Bytes)>,
+    drawn_bytes: usize,
+    /// The smallest hash that has been dropped.
+    bound: Option<u64>,
+}
+
+fn hash(bytes: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(bytes);
+    hasher.finish()
+}
+
+impl Sampler {
+    pub(super) fn see(&mut self, key: &[u8], value: &[u8]) {
+        let (hash, bytes) = (hash(key), key.len() + value.len());
+        self.summary.rows += 1;
+        self.summary.bytes += bytes as u64;
+        if self.bound.is_some_and(|bound| hash >= bound) {
+            return;
+        }
+        self.drawn.push((hash, key.to_vec(), Bytes::copy_from_slice(value)));
+        self.drawn_bytes += bytes;
+        self.thin_out(DRAWN_ROWS, DRAWN_BYTES);
+    }
+
+    fn thin_out(&mut self, rows: usize, bytes: usize) {
+        while (self.drawn.len() > rows || self.drawn_bytes > bytes)
+            && let Some((hash, key, value)) = self.drawn.pop()
+        {
+            self.drawn_bytes -= key.len() + value.len();
+            self.bound = Some(hash);
+        }
+    }
+
+    pub(super) fn finish(mut self, table: &TableDescriptor) -> SqlResult<(Summary, Run)> {
+        /// The row format's version and the field's tag.
+        const FRAME_BYTES: usize = 2;
+        let codec = TableCodec::new(table);
+        let mut seen = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
+        for (_, key, value) in &self.drawn {
+            let row = codec.decode(key, value)?;
+            for ((datum, column), (counts, bytes)) in
+                row.iter().zip(&table.columns).zip(&mut seen).filter(|((datum, _), _)| !datum.is_null())
+            {
+                let stored = alone(column, datum);
+                *counts.entry(hash(&stored)).or_default() += 1;
+                *bytes += stored.len() - FRAME_BYTES;
+            }
+        }
+        let drawn = self.drawn.len() as f64;
+        for (column, (counts, bytes)) in table.columns.iter().zip(seen).filter(|_| drawn > 0.0) {
+            let values: usize = counts.values().sum();
+            let distinct = distinct(&counts, drawn / self.summary.rows as f64);
+            let summary = ColumnSummary {
+                null_share: 1.0 - values as f64 / drawn,
+                distinct,
+                width: bytes.div_ceil(values.max(1)) as u32,
+            };
+            self.summary.columns.insert(column.id, summary);
+        }
+        self.thin_out(STORED_ROWS, STORED_BYTES);
+        let mut rows = Rows::default();
+        self.drawn.iter().for_each(|(_, key, value)| rows.push(key, value));
+        Ok((self.summary, rows.sort()?))
+    }
+}
+
+/// The estimator Duj1 of Haas and Stokes, "Estimating the Number of Classes in a Finite Population" (1998). `share` of all rows were drawn.
+fn distinct(counts: &HashMap<u64, usize>, share: f64) -> f64 {
+    let once = counts.values().filter(|count| **count == 1).count() as f64;
+    let values = counts.values().sum::<usize>().max(1) as f64;
+    (counts.len() as f64 / (1.0 - (1.0 - share) * once / values)).round()
+}
