@@ -84,13 +84,18 @@ impl Server {
         let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
         if let Some(tls) = &tls {
             let address = &settings.advertise;
-            tls.check_node(address)
+            tls.serve_as_node(address)
                 .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
         }
+        let sql_tls = if settings.security.sql_tls == settings.security.node_tls {
+            tls.clone()
+        } else {
+            settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?
+        };
         let door = SqlDoor::new(DoorConfig {
             max_connections: settings.max_connections,
             startup_deadline: lobby::DEADLINE,
-            tls: settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?,
+            tls: sql_tls,
             tls_required: settings.security.sql_tls_required,
             message_bytes: settings.memory.messages(),
         });

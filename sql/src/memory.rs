@@ -13,6 +13,8 @@ use crate::error::{SqlError, SqlResult, SqlState};
 
 /// A transaction asks for the process's size whenever it has grown by so many bytes.
 const STEP_BYTES: i64 = 4 << 20;
+/// A buffer that has doubled fills its new half, and is copied at its next doubling. No check sees these three halves become resident.
+const UNSEEN_GROWTH: usize = 3;
 
 /// What the process knows of its memory.
 pub trait Meter: Send + Sync {
@@ -37,9 +39,11 @@ pub(crate) fn thread_bytes() -> i64 {
 /// Runs a computation of `pg` on this thread. 53200 when the computation grows while the process has no room, 57014 once `stopped` is set.
 pub(crate) fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
     let (account, mut known) = (Account::default(), thread_bytes());
-    let check = move |more| {
+    let check = move |more: usize| {
         let now = thread_bytes();
-        account.add(now - std::mem::replace(&mut known, now));
+        let grown = now - std::mem::replace(&mut known, now);
+        account.add(grown);
+        let more = more + if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH };
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Ordering::Relaxed));
         if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(crate::row_engine::outside)
     };

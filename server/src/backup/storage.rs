@@ -69,7 +69,8 @@ impl Storage {
     /// The manifest of a backup; without an id that of the newest.
     pub async fn manifest(&self, id: Option<u64>) -> anyhow::Result<Manifest> {
         let id = match id {
-            Some(id) => id,
+            Some(id) if self.ids().await?.contains(&id) => id,
+            Some(id) => bail!("there is no backup {id} in {}: see flaredb backup list", self.place),
             None => self.ids().await?.pop().with_context(|| format!("there is no backup in {}", self.place))?,
         };
         Manifest::decode(&self.get(&manifest_path(id)).await?).with_context(|| manifest_path(id))

@@ -10,7 +10,7 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use parking_lot::Mutex;
@@ -66,6 +66,8 @@ impl TlsFiles {
 #[derive(Debug)]
 pub struct Tls {
     files: TlsFiles,
+    /// The advertised address, for the certificate of a node.
+    node_address: OnceLock<String>,
     /// The versions that were read last, and the last good content.
     current: Mutex<(Vec<Option<Version>>, Arc<Loaded>)>,
 }
@@ -110,7 +112,7 @@ impl Tls {
     /// Reads the files, which must be good now.
     pub fn open(files: TlsFiles) -> Result<Arc<Tls>, TlsError> {
         let current = Mutex::new((files.versions(), Arc::new(load(&files)?)));
-        Ok(Arc::new(Tls { files, current }))
+        Ok(Arc::new(Tls { files, node_address: OnceLock::new(), current }))
     }
 
     /// The server's side of a handshake; `protocol` is the port's ALPN name. A client certificate is optional, but a wrong one fails.
@@ -130,17 +132,9 @@ impl Tls {
         Ok(stream)
     }
 
-    /// Checks the own certificate as other nodes will when they call `address`.
-    pub fn check_node(&self, address: &str) -> io::Result<()> {
-        use rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
-        let Loaded { chain, roots, .. } = &*self.current();
-        certificate::check_is_node(chain)?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
-        let (verifier, now) = (verifier.build().map_err(io::Error::other)?, rustls::pki_types::UnixTime::now());
-        verifier
-            .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
-            .map(drop)
-            .map_err(io::Error::other)
+    /// Checks the own certificate as other nodes will when they call `address`. Every renewed certificate must pass the same check.
+    pub fn serve_as_node(&self, address: &str) -> io::Result<()> {
+        self.current().check_node(self.node_address.get_or_init(|| address.to_owned()))
     }
 
     /// The subject of the own certificate.
@@ -148,12 +142,18 @@ impl Tls {
         Subject::of(&self.current().chain[0])
     }
 
+    fn renewed(&self) -> io::Result<Loaded> {
+        let loaded = load(&self.files).map_err(io::Error::other)?;
+        self.node_address.get().map_or(Ok(()), |address| loaded.check_node(address))?;
+        Ok(loaded)
+    }
+
     /// Three looks at the file system are little beside a handshake's arithmetic.
     fn current(&self) -> Arc<Loaded> {
         let (mut current, versions) = (self.current.lock(), self.files.versions());
         if current.0 != versions {
             current.0 = versions;
-            match load(&self.files).map(|newer| current.1 = Arc::new(newer)) {
+            match self.renewed().map(|newer| current.1 = Arc::new(newer)) {
                 Ok(()) => {
                     tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use")
                 }
@@ -161,6 +161,20 @@ impl Tls {
             }
         }
         current.1.clone()
+    }
+}
+
+impl Loaded {
+    fn check_node(&self, address: &str) -> io::Result<()> {
+        use rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
+        let Loaded { chain, roots, .. } = self;
+        certificate::check_is_node(chain)?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
+        let (verifier, now) = (verifier.build().map_err(io::Error::other)?, rustls::pki_types::UnixTime::now());
+        verifier
+            .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
+            .map(drop)
+            .map_err(io::Error::other)
     }
 }
 

@@ -155,6 +155,11 @@ pub(crate) async fn next_id(txn: &Txn) -> SqlResult<u32> {
     }
 }
 
+/// 55000 during a restore, for a change that needs no id: the end of the restore would undo that change.
+pub(crate) async fn check_no_restore(client: &Client) -> SqlResult<()> {
+    next_id(&client.begin().await?).await.map(drop)
+}
+
 /// The catalog as the transaction sees it.
 pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     let version = version(txn).await?;

@@ -115,7 +115,7 @@ fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     if before.let_somebody_in() && !now.let_somebody_in() {
         let message = "no superuser could log in any more";
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail("As soon as one role has a password every client is asked for one.")
+            .with_detail("Every client would be asked for a password.")
             .with_hint(
                 "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
             ));

@@ -372,8 +372,14 @@ impl Session {
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
             let changes = pending.changes.stored(self.backend.database.id);
-            let written = store::write(txn, self.gateway.id(), pending.base_version, &changes).await;
-            version = Some(written.inspect_err(|_| txn.rollback())?);
+            let gateway = &self.gateway;
+            let written = async {
+                if changes.roles.is_some() {
+                    store::check_no_restore(gateway.client()).await?;
+                }
+                store::write(txn, gateway.id(), pending.base_version, &changes).await
+            };
+            version = Some(written.await.inspect_err(|_| txn.rollback())?);
         }
         // Rows that were loaded in bulk have later timestamps than the transaction. Their descriptor must not be visible before them.
         let floor = if explicit || version.is_some() { Floor::Pd } else { Floor::StartTs };

@@ -63,6 +63,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
         (refusal(&new, "TABLE people").await, refusal(&new, "CREATE TABLE t ()").await),
         ("42P01".into(), "55000".into())
     );
+    assert_eq!(refusal(&new, "CREATE ROLE early").await, "55000");
     assert_ne!(back_up()["new_bytes"], 0, "the next backup replaces the damaged file");
     rows(&old, "DELETE FROM people").await;
     back_up();

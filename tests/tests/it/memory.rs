@@ -19,6 +19,7 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     for sql in [
         "WITH RECURSIVE r (n, s) AS (SELECT 1, repeat('x', 100000) UNION ALL SELECT n + 1, s FROM r WHERE n < 10000) SELECT count(s) FROM r",
         "SELECT cardinality(array_agg(repeat('x', 100000) || n)) FROM generate_series(1, 10000) AS n",
+        "SELECT length(string_agg(repeat(n::text, 5000), '')) FROM generate_series(1, 40000) AS n",
         "SELECT length(repeat('x', 900000000))",
         "SELECT generate_series(1, 20000000)",
     ] {

@@ -77,7 +77,7 @@ fn settings_that_make_no_sense() {
     let config = config.to_str().expect("UTF-8").to_owned();
     for (more, expected) in [
         (&["--config", &config][..], "data-dri"),
-        (&["--certs-dir", "certs"], "TLS"),
+        (&["--certs-dir", "certs"], "certs/node.crt"),
         (&["--advertise", "nonsense"], "--advertise"),
     ] {
         let said = refused(&dir.path().join("data"), &port.address(), &port.address(), more);

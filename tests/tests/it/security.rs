@@ -193,6 +193,16 @@ fn running_nodes_take_the_certificates_of_a_new_ca() {
     psql(&cluster, POSTGRES, "CREATE TABLE t (id int)").unwrap();
 }
 
+#[test]
+fn a_node_keeps_its_certificate_when_the_new_one_names_another_host() {
+    let cluster = with_password(1);
+    for file in ["node.crt", "node.key"] {
+        std::fs::remove_file(format!("{}/{file}", cluster.certs())).unwrap();
+    }
+    cert(cluster.certs(), &["create-node", "elsewhere.example"]).unwrap();
+    psql(&cluster, POSTGRES, "SELECT 1").unwrap();
+}
+
 /// tokio-postgres with SCRAM, on a connection that begins with TLS.
 async fn direct_session(cluster: &Cluster) -> tokio_postgres::Client {
     let mut roots = rustls::RootCertStore::empty();

@@ -11,7 +11,10 @@ use super::{
 use crate::{
     SqlResult,
     catalog::{CatalogSnapshot, Table, acl},
-    codec::TableCodec,
+    codec::{
+        TableCodec,
+        key::{self, KeyColumn},
+    },
     statistics::{self, TableStatistics},
     types::{ColumnType, Datum, FormatSettings, text as texts, values},
 };
@@ -98,16 +101,16 @@ fn describe(
     Ok(())
 }
 
-/// The most common values with their counts, and the bounds of equally filled buckets of the other values. Nothing for a type without an order.
+/// The most common values with their counts, and the bounds of equally filled buckets of the other values. Nothing for a type without a sort key.
 fn distribution<'a>(
     sample: impl Iterator<Item = &'a Datum>,
     of: ColumnType,
     distinct: f64,
 ) -> (Vec<(String, usize)>, Vec<String>) {
-    let (oid, mut counts) = (of.pg_type.oid(), BTreeMap::<Vec<u8>, (String, usize)>::new());
-    for datum in sample.filter(|datum| !datum.is_null() && pg::keys::is_ordered(oid)) {
-        let (mut key, mut shown) = (Vec::new(), String::new());
-        if values::value(datum, of).is_ok_and(|value| pg::keys::write(oid, &value, &mut key).is_ok()) {
+    let mut counts = BTreeMap::<Vec<u8>, (String, usize)>::new();
+    for datum in sample.filter(|datum| !datum.is_null()) {
+        if let Some(key) = sort_key(datum, of) {
+            let mut shown = String::new();
             texts::format(datum, of, &FormatSettings::default(), &mut shown);
             counts.entry(key).or_insert((shown, 0)).1 += 1;
         }
@@ -125,4 +128,19 @@ fn distribution<'a>(
             .map(|bucket| sorted[bucket * (sorted.len() - 1) / buckets].clone())
             .collect(),
     )
+}
+
+/// Bytes in the order of the values. Arrays, ranges and other compound types have none.
+fn sort_key(datum: &Datum, of: ColumnType) -> Option<Vec<u8>> {
+    let oid = of.pg_type.oid();
+    if pg::keys::has(oid) {
+        let mut bytes = Vec::new();
+        pg::keys::write(oid, &values::value(datum, of).ok()?, &mut bytes).ok()?;
+        return Some(bytes);
+    }
+    (of.pg_type.is_known() && pg::keys::is_ordered(oid) && !matches!(datum, Datum::Other(_))).then(|| {
+        let mut bytes = bytes::BytesMut::new();
+        key::encode(datum, KeyColumn::primary(of.pg_type), &mut bytes);
+        bytes.into()
+    })
 }
