@@ -137,7 +137,7 @@ impl Held {
     }
 }
 
-/// IS [NOT] DISTINCT FROM, as a plain comparison of keys that are never NULL.
+/// `IS [NOT] DISTINCT FROM`, as a plain comparison of keys that are never NULL.
 ///
 /// DataFusion has one rule for NULL keys in a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so it must not see its own operator.
 pub(super) fn distinct(not: bool, left: &Held, right: &Held) -> Option<Df> {
