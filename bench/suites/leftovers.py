@@ -26,12 +26,14 @@ def connected(dsn):
 
 
 def found(dsn):
+    """Nothing is found in an old build of FlareDB that refuses the query."""
     with connected(dsn) as connection:
-        return {statement for statement, in connection.execute(FOUND)}
+        result = connection.pgconn.exec_(FOUND.encode())
+        return {result.get_value(row, 0).decode() for row in range(result.ntuples)}
 
 
 def drop(dsn, kept=frozenset()):
     """Drops all but what `kept` names. What can't be dropped stays: it is the next test's problem."""
     with connected(dsn) as connection:
-        for statement in [FORSAKEN, *sorted({statement for statement, in connection.execute(FOUND)} - kept)]:
+        for statement in [FORSAKEN, *sorted(found(dsn) - kept)]:
             connection.pgconn.exec_(statement.encode())
