@@ -43,7 +43,7 @@ pub(crate) fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce(
         let now = thread_bytes();
         let grown = now - std::mem::replace(&mut known, now);
         account.add(grown);
-        let more = more + if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH };
+        let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Ordering::Relaxed));
         if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(crate::row_engine::outside)
     };

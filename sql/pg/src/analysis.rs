@@ -9,7 +9,7 @@ use rupg_sql::nodes::Node;
 use crate::{
     Facts, Names,
     extensions::base_type,
-    fifteen,
+    fifteen, fold,
     here::Here,
     json_subscripts, lists,
     oids::VIEWS,
@@ -72,7 +72,16 @@ impl Statement {
                 Self::analysed(parsed, &names, facts, declared, |here| rupg_analyze::analyze(&node, here, &parameters));
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
-                _ => return analysed,
+                _ => {
+                    let fails =
+                        |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters).err();
+                    return analysed.map_err(|error| match error.state() {
+                        SqlState::UNDEFINED_FUNCTION | SqlState::DATATYPE_MISMATCH => {
+                            fifteen::later_cast_before(&node, fails).unwrap_or(error)
+                        }
+                        _ => error,
+                    });
+                }
             }
         }
     }
@@ -150,6 +159,7 @@ impl Statement {
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         unread::leave_out(&mut query);
+        fold::prepare(&mut query);
         once::keep(&mut query);
         let statement = Statement { query, names, refusal };
         statement.check()?;

@@ -17,6 +17,8 @@ use crate::{
 pub struct Computation {
     /// A write without rows whose RETURNING is the query.
     plan: Plan,
+    /// Those of the whole statement.
+    functions: Vec<u32>,
     names: Arc<Names>,
     facts: Arc<Facts>,
 }
@@ -35,7 +37,7 @@ impl Computation {
         let here = calls::running(&facts, &names, &NoHost, &tables);
         let plan = rupg_exec::prepare(over_given(query, 0), &here)?.unchecked();
         drop(here);
-        Ok(Computation { plan, names, facts })
+        Ok(Computation { plan, functions: statement.query.funcs.clone(), names, facts })
     }
 
     /// One value for each of `exprs` and each row; they read columns of relation 0, which has `columns`.
@@ -59,7 +61,7 @@ impl Computation {
     pub fn run(&self, rows: Rows) -> Result<Rows> {
         let tables = Tables::default();
         let here = calls::running(&self.facts, &self.names, &NoHost, &tables);
-        self.plan.returning(rows, &[], &here).map_err(fifteen::worded)
+        self.plan.returning(rows, &[], &here).map_err(|error| fifteen::raised(error, &self.functions))
     }
 }
 

@@ -3,10 +3,13 @@
 //! Oids read off a PostgreSQL 15 server: those of `pg_proc` and `pg_type` that it does not have.
 
 use bigdecimal::{Signed, Zero, num_bigint::BigInt};
-use rupg_analyze::{Expr, ExprKind, FuncForm, Query};
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::Node;
 use rupg_types::{Numeric, Value, numeric_in, numeric_out};
+
+use crate::walk::each_node;
 
 /// `pg_type.oid`, ascending.
 const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
@@ -41,13 +44,22 @@ pub fn later_function(oid: u32) -> bool {
     LATER_FUNCTIONS.binary_search(&oid).is_ok()
 }
 
+/// As [`worded`], for an error of a running statement that calls `functions`.
+pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
+    /// `json_object` and `jsonb_object`. The other JSON builders have got their SQLSTATE later.
+    const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
+    if error.message() == "null value not allowed for object key"
+        && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
+    {
+        return Error::new(SqlState::INVALID_PARAMETER_VALUE, error.message()).with_position(error.position());
+    }
+    worded(error)
+}
+
 /// An error as PostgreSQL 15 words it. Later versions say in a detail what 15 says in a hint.
 pub(crate) fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
-    }
-    if error.message() == "null value not allowed for object key" {
-        return Error::new(SqlState::INVALID_PARAMETER_VALUE, error.message()).with_position(error.position());
     }
     if let Some(hint) = error.hint().filter(|hint| hint.contains("\"DateStyle\"")) {
         let hint = hint.replace("DateStyle", "datestyle");
@@ -132,6 +144,36 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
         _ => None,
     };
     query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
+}
+
+/// 42846 for a cast from `bytea` to an integer in a statement whose analysis fails later on. PostgreSQL 15 stops at that cast.
+///
+/// A failed analysis gives no types. So each such cast in turn is given a target that `bytea` has no cast to.
+pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
+    /// Each trial is a whole analysis.
+    const MAX_TRIALS: usize = 8;
+    for trial in 1..=MAX_TRIALS {
+        let (mut node, mut casts, mut target) = (node.clone(), 0, None);
+        each_node(&mut node, &mut |node| {
+            if let Node::TypeCast(cast) = node
+                && let Some(name) = cast.typeName.as_mut().filter(|name| name.arrayBounds.is_empty())
+                && let Some(Some(Node::String(word))) = name.names.last_mut()
+                && let Some((_, shown)) = [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint")]
+                    .iter()
+                    .find(|(known, _)| *known == &**word)
+            {
+                casts += 1;
+                if casts == trial {
+                    (*word, target) = ("circle".into(), Some(*shown));
+                }
+            }
+        });
+        let message = format!("cannot cast type bytea to {}", target?);
+        if let Some(error) = fails(&node).filter(|error| error.message() == "cannot cast type bytea to circle") {
+            return Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(error.position()));
+        }
+    }
+    None
 }
 
 /// 22007 for an interval without end, which came later.
@@ -253,28 +295,39 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     decimal(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
 }
 
-/// Makes `regr_r2(y, x)` into `greatest(regr_r2(y, x), corr(y, x) * 0)`. The engine's `regr_r2` gives 1 where PostgreSQL gives NaN.
-pub(crate) fn keep_nan(expr: &mut rupg_analyze::Expr) {
-    use rupg_analyze::{Expr, ExprKind, Func, FuncForm};
+/// Mends the regression aggregates, whose shortcuts for equal inputs came later.
+///
+/// `regr_r2(y, x)` becomes `greatest(regr_r2(y, x), corr(y, x) * 0)`, which keeps NaN. A mean gets `+ 0`, which makes -0 into 0.
+pub(crate) fn mend_regressions(expr: &mut Expr) {
     // These are values of `pg_proc.oid`.
+    const MEANS: [u32; 2] = [2822, 2823];
     const REGR_R2: u32 = 2824;
     const CORR: u32 = 2829;
     const MULTIPLY: u32 = 216;
+    const ADD: u32 = 218;
     const LESS: u32 = 295;
+    fn aggregate(expr: &mut Expr) -> Option<&mut u32> {
+        match &mut expr.kind {
+            ExprKind::Agg(call) => Some(&mut call.oid),
+            ExprKind::Window(call) => Some(&mut call.oid),
+            _ => None,
+        }
+    }
+    let with_zero = |oid, left: Expr| {
+        let zero = Expr::new(ExprKind::Const(Value::Float8(0.0)), left.ty);
+        ExprKind::Func(Func { oid, args: vec![left, zero], form: FuncForm::Call, variadic: false, retset: false })
+    };
     expr.each_mut(0, &mut |expr, _| {
-        let correlation = match &expr.kind {
-            ExprKind::Agg(call) if call.oid == REGR_R2 => {
-                ExprKind::Agg(Box::new(rupg_analyze::Aggref { oid: CORR, ..(**call).clone() }))
-            }
-            ExprKind::Window(call) if call.oid == REGR_R2 => {
-                ExprKind::Window(Box::new(rupg_analyze::WindowFunc { oid: CORR, ..(**call).clone() }))
+        expr.kind = match aggregate(expr).copied() {
+            Some(mean) if MEANS.contains(&mean) => with_zero(ADD, expr.clone()),
+            Some(REGR_R2) => {
+                let mut correlation = expr.clone();
+                aggregate(&mut correlation).into_iter().for_each(|oid| *oid = CORR);
+                let args = vec![expr.clone(), Expr::new(with_zero(MULTIPLY, correlation), expr.ty)];
+                ExprKind::MinMax { greatest: true, less: LESS, args }
             }
             _ => return false,
         };
-        let args = [correlation, ExprKind::Const(Value::Float8(0.0))].map(|kind| Expr::new(kind, expr.ty)).to_vec();
-        let product = Func { oid: MULTIPLY, args, form: FuncForm::Call, variadic: false, retset: false };
-        let args = vec![expr.clone(), Expr::new(ExprKind::Func(product), expr.ty)];
-        expr.kind = ExprKind::MinMax { greatest: true, less: LESS, args };
         true
     });
 }

@@ -15,10 +15,10 @@
 //!   run  locks  settle  triggers  computation  probes       statements over rows
 //!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
-//!   analysis  objects  system_rows                          parsed → analysed; CREATE, ALTER, DROP
+//!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
-//!   own  system  once  scans                                what FlareDB answers otherwise than they do
+//!   own  sizes  system  once  scans                         what FlareDB answers otherwise than they do
 //!   host  statement  tree  names  types  facts              data
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
@@ -47,6 +47,7 @@ pub mod extensions;
 pub mod facts;
 pub mod families;
 pub mod fifteen;
+mod fold;
 mod here;
 pub mod host;
 pub mod inner;
@@ -80,6 +81,7 @@ pub mod securables;
 mod session_types;
 pub mod settings;
 mod settle;
+mod sizes;
 mod standard;
 pub mod statement;
 pub mod system;

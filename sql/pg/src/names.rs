@@ -122,6 +122,13 @@ impl Names {
         self.types.take();
     }
 
+    /// Hides types and functions from the analyser, until the next [`Names::set_catalog`].
+    pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
+        let mut types = session_types::of(&self.catalog, false);
+        types.retain(|known| !is_hidden(known));
+        self.types = types.into();
+    }
+
     /// The catalog has other types than when they were looked up.
     pub(crate) fn forget_types(&mut self) {
         self.types.take();

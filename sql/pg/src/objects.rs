@@ -12,6 +12,7 @@ use rupg_catalog::{
     Catalog, Function, Operator, PG_CONSTRAINT, RangePart, RelKind, Relation, Rule, Schema, Trigger, Type,
 };
 use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::{
     Lexer,
     nodes::{ConstrType, Node},
@@ -323,6 +324,35 @@ impl Names {
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)
+    }
+
+    /// As [`Names::add_object`], for an object that needs only the views and functions whose ids are in `parts`.
+    ///
+    /// The analyser registers all visible types and functions again after each change. With all of them visible, n objects take n³ steps.
+    pub fn add_object_of(
+        &mut self,
+        id: u32,
+        statements: &[String],
+        path: &[String],
+        parts: &BTreeSet<u32>,
+    ) -> Result<()> {
+        let before = Arc::clone(self.catalog());
+        let is_unrelated = |oid: u32| object_of(oid).is_some_and(|id| !parts.contains(&id));
+        self.hide_until_changed(|known| match known {
+            SessionType::Row(row) => {
+                is_unrelated(row.oid)
+                    && before.relation(row.relation).is_some_and(|relation| relation.kind == RelKind::View)
+            }
+            SessionType::Function(function) => {
+                is_unrelated(function.oid) && before.operators().all(|operator| operator.code != function.oid)
+            }
+            _ => false,
+        });
+        // No record lists the dependencies of a function's body.
+        self.add_object(id, statements, path).or_else(|_| {
+            self.set_catalog(Arc::unwrap_or_clone(before));
+            self.add_object(id, statements, path)
+        })
     }
 
     fn add_parsed(&mut self, id: u32, statements: impl IntoIterator<Item = Parsed>, path: &[String]) -> Result<()> {

@@ -16,7 +16,7 @@ use rupg_types::Value;
 use crate::{
     Host, Names, SqlState, extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
-    json_subscripts, standard, walk,
+    json_subscripts, sizes, standard, walk,
 };
 
 /// Oids of ours are PostgreSQL's plus this, which no object of a user reaches.
@@ -45,10 +45,8 @@ enum Run {
     Typed(fn(&[u32], &[Value]) -> Result<Value>),
     /// Rows of JSON.
     JsonRows(Form),
-    /// Unchanged, once there is room for a value of so many bytes.
-    Sized(fn(&[Value]) -> Option<i64>),
-    /// `generate_series` of integers, once there is room for all its rows.
-    Series,
+    /// Unchanged, once there is room for its result.
+    Sized(sizes::Estimate),
 }
 
 /// `current_setting(text)` and `current_setting(text, boolean)`.
@@ -57,18 +55,7 @@ const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
-const FUNCTIONS: [(u32, Run); 40] = [
-    (1622, Run::Sized(repeated_bytes)),
-    (873, Run::Sized(|arguments| arguments.get(1)?.as_i64())),
-    (874, Run::Sized(|arguments| arguments.get(1)?.as_i64())),
-    (1066, Run::Series),
-    (1067, Run::Series),
-    (1068, Run::Series),
-    (1069, Run::Series),
-    (1633, Run::Caseless),
-    (1634, Run::Caseless),
-    (1660, Run::Caseless),
-    (1661, Run::Caseless),
+const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Typed(|_, arguments| json_subscripts::set_element(arguments))),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
@@ -114,25 +101,17 @@ const FUNCTIONS: [(u32, Run); 40] = [
 ];
 
 /// The engine holds a large value so many times before it can be interrupted.
-const COPIES: usize = 3;
+const COPIES: f64 = 3.0;
 
-fn repeated_bytes(arguments: &[Value]) -> Option<i64> {
-    let [Value::Text(text), count] = arguments else { return None };
-    count.as_i64()?.checked_mul(text.len() as i64)
-}
-
-fn series(oid: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
-    let [first, last, step] = [0, 1, 2].map(|at| arguments.get(at).and_then(Value::as_i64).map_or(1, i128::from));
-    let rows = (last - first).checked_div(step).unwrap_or(0).clamp(0, u32::MAX.into()) as usize;
-    interrupt::reserve(rows * (size_of::<Vec<Value>>() + size_of::<Value>()) * COPIES)?;
-    let kernel = rupg_func::set_kernel(oid).ok_or_else(|| Error::internal("the engine has no generate_series"))?;
-    Ok(kernel(call, arguments)?.into_iter().flatten().collect())
-}
+/// ILIKE and `~*` with their negations, for text, name and character.
+const CASELESS: [u32; 12] = [1633, 1634, 1635, 1636, 1660, 1661, 1238, 1239, 1240, 1241, 1656, 1657];
 
 /// What runs in place of PostgreSQL's function with this oid.
 fn replacement(function: u32) -> Option<Run> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
+        .or_else(|| CASELESS.contains(&function).then_some(Run::Caseless))
+        .or_else(|| sizes::estimate(function).map(Run::Sized))
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
@@ -201,26 +180,20 @@ fn asks_session(row: &ProcRow) -> bool {
     row.kind == b'f' && !row.retset && is_sessions(row.name)
 }
 
+fn is_replaced(function: u32) -> bool {
+    function < OFFSET && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
+}
+
 /// Puts them into `pg_proc`, once in the process.
 pub(crate) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let named = builtin::procs().iter().filter(|row| row.oid < OFFSET && asks_session(row)).map(|row| row.oid);
-        for oid in FUNCTIONS
-            .iter()
-            .map(|(oid, _)| *oid)
-            .chain(FORMS.iter().map(|form| form.oid))
-            .chain(named.collect::<Vec<_>>())
-        {
-            if let Some(row) = builtin::proc_by_oid(oid) {
-                // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
-                let (name, namespace) =
-                    match rupg_func::kernel(oid).is_some() || matches!(replacement(oid), Some(Run::Series)) {
-                        true => ("", row.namespace),
-                        false => (row.name, NAMESPACE),
-                    };
-                builtin::add_system_proc(ProcRow { oid: oid + OFFSET, lang: HANDED_OUT, name, namespace, ..*row });
-            }
+        let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
+        for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
+            // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
+            let is_known = rupg_func::kernel(row.oid).is_some() || sizes::estimate(row.oid).is_some();
+            let (name, namespace) = if is_known { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            builtin::add_system_proc(ProcRow { oid: row.oid + OFFSET, lang: HANDED_OUT, name, namespace, ..*row });
         }
         standard::rows(OFFSET, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(json_subscripts::row(OFFSET, HANDED_OUT));
@@ -230,22 +203,36 @@ pub(crate) fn register() {
 /// Has a query call them.
 pub(crate) fn put_in(query: &mut Query) {
     json_rows::put_in(query);
-    // Under a LIMIT the engine's own series may stop early, which a function that is handed out cannot.
-    let mut has_limit = false;
-    walk::visit(query, &mut |query| has_limit |= query.limit.is_some());
     query.each_expr_mut(0, &mut |expr, _| {
-        fifteen::keep_nan(expr);
+        fifteen::mend_regressions(expr);
         expr.each_mut(0, &mut |expr, _| {
             // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
-            if let ExprKind::Func(call) = &mut expr.kind
-                && (call.oid != UNNEST || gives_rows)
-                && (replacement(call.oid).is_some_and(|run| !(has_limit && matches!(run, Run::Series)))
-                    || (call.oid < OFFSET && builtin::proc_by_oid(call.oid).is_some_and(asks_session)))
-            {
-                call.oid += OFFSET;
+            let function = match &mut expr.kind {
+                ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
+                // The engine does not tell a handed out function that VARIADIC was said.
+                ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
+                ExprKind::Func(call) => &mut call.oid,
+                ExprKind::ScalarArrayOp { func, .. } => func,
+                _ => return false,
+            };
+            if is_replaced(*function) {
+                *function += OFFSET;
             }
             false
+        });
+    });
+    // Under a LIMIT the engine's own series stops early, which a function that is handed out cannot.
+    walk::visit_mut(query, &mut |query| {
+        sizes::each_limited(query, false, &mut |expr| {
+            expr.each_mut(0, &mut |expr, depth| {
+                if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
+                    && sizes::is_series(original(call.oid))
+                {
+                    call.oid = original(call.oid);
+                }
+                false
+            });
         });
     });
 }
@@ -280,13 +267,12 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Set(run)) => return Ok(run(arguments)),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
-        Some(Run::Series) => return series(oid, call, arguments),
-        Some(Run::Sized(bytes)) => {
-            // From 1 GiB on the function has an error of its own.
-            interrupt::reserve(
-                bytes(arguments).filter(|bytes| (0..1 << 30).contains(bytes)).unwrap_or(0) as usize * COPIES,
-            )?;
-            newer()?
+        Some(Run::Sized(estimate)) => {
+            interrupt::reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
+            match rupg_func::set_kernel(oid) {
+                Some(set) => return Ok(set(call, arguments)?.into_iter().flatten().collect()),
+                None => newer()?,
+            }
         }
         Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
@@ -315,7 +301,6 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Amended(_)
         | Run::Caseless
         | Run::Sized(_)
-        | Run::Series
         | Run::Typed(_)
         | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
@@ -331,10 +316,14 @@ fn in_hash_partition(types: &[u32], arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
 }
 
-/// A text with each letter in lower case, and as many letters as before.
+/// A text with each letter beyond ASCII in lower case, and as many letters as before. In patterns, `\D` is not `\d`.
 fn lowered(value: &Value) -> Value {
     let Value::Text(text) = value else { return value.clone() };
-    Value::Text(text.chars().filter_map(|letter| letter.to_lowercase().next()).collect())
+    Value::Text(
+        text.chars()
+            .filter_map(|letter| if letter.is_ascii() { Some(letter) } else { letter.to_lowercase().next() })
+            .collect(),
+    )
 }
 
 fn is_custom(arguments: &[Value]) -> bool {

@@ -98,6 +98,18 @@ impl Parsed {
         }
     }
 
+    /// The statement drops views, routines or triggers, without CASCADE.
+    pub fn drops_only_named(&self) -> bool {
+        use rupg_sql::nodes::{DropBehavior, ObjectType};
+        let kinds = [
+            ObjectType::OBJECT_VIEW,
+            ObjectType::OBJECT_FUNCTION,
+            ObjectType::OBJECT_PROCEDURE,
+            ObjectType::OBJECT_TRIGGER,
+        ];
+        matches!(&self.node, Node::DropStmt(drop) if drop.behavior != DropBehavior::DROP_CASCADE && kinds.contains(&drop.removeType))
+    }
+
     /// ALTER TYPE … RENAME VALUE.
     pub fn renames_label(&self) -> bool {
         matches!(&self.node, Node::AlterEnumStmt(alter) if alter.oldVal.is_some())

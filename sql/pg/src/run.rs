@@ -8,7 +8,7 @@ use rupg_exec::Plan;
 use rupg_types::Value;
 
 use crate::{
-    calls, fifteen,
+    calls, fifteen, fold,
     here::Here,
     host::Run,
     parsed::WriteKind,
@@ -30,8 +30,9 @@ impl Statement {
     /// The rows of a query.
     pub fn run(&self, run: &Run, tables: &Tables) -> Result<Rows> {
         let here = calls::running(&run.facts, &self.names, &*run.host, tables);
-        self.check_constants(run, &here)?;
-        self.plan(run, &here)?.run_unchecked(&run.parameters, &here).map_err(fifteen::worded)
+        self.folded(run, &here)?
+            .run_unchecked(&run.parameters, &here)
+            .map_err(|error| fifteen::raised(error, &self.query.funcs))
     }
 
     /// The rows that a write makes. Constraints are not looked at.
@@ -65,9 +66,11 @@ impl Statement {
         let here = calls::running(&run.facts, &self.names, &*run.host, tables);
         let write = self.query.write.as_ref().ok_or_else(|| Error::internal("a query was run as a write"))?;
         let merge = write.merge.as_ref().ok_or_else(|| Error::internal("a write was run as MERGE"))?;
-        let plan = self.plan(run, &here)?;
+        let plan = self.folded(run, &here)?;
         let (mut merged, mut changed) = (Vec::new(), BTreeSet::new());
-        for mut target in plan.run_unchecked(&run.parameters, &here).map_err(fifteen::worded)? {
+        for mut target in
+            plan.run_unchecked(&run.parameters, &here).map_err(|error| fifteen::raised(error, &self.query.funcs))?
+        {
             let carried = target.split_off(target.len().saturating_sub(merge.carried));
             // Says whether there is a row of the source; those without one are no matter of PostgreSQL 15.
             target.pop();
@@ -75,7 +78,7 @@ impl Statement {
             let matched = if old.is_some() { MatchKind::Matched } else { MatchKind::NotMatchedByTarget };
             for clause in merge.clauses.iter().filter(|clause| clause.kind == matched) {
                 let new = plan.merge_clause(clause, target.clone(), carried.clone(), &run.parameters, &here);
-                let Some(mut new) = new.map_err(fifteen::worded)? else { continue };
+                let Some(mut new) = new.map_err(|error| fifteen::raised(error, &self.query.funcs))? else { continue };
                 let Some(kind) = action(clause) else { break };
                 if old.is_some_and(|old| !changed.insert(old)) {
                     let message = "MERGE command cannot affect row a second time";
@@ -175,20 +178,21 @@ impl Statement {
         }
     }
 
+    /// For the clauses of a write, which run over given rows.
     fn plan(&self, run: &Run, here: &Here<'_>) -> Result<Plan> {
-        let plan = rupg_exec::prepare(self.query.clone(), here)?;
-        // Joins of the tables of a view begin with those that the statement's conditions are about.
-        // Folding merges subqueries, which would carry conditions past a barrier.
-        let folds = system::has_view(&self.query) && !Gate::has_barrier(&self.query);
-        let plan = if folds { plan.fold(Some(&run.parameters), here)? } else { plan };
-        Ok(plan.unchecked().with_written(run.written.clone()))
+        Ok(rupg_exec::prepare(self.query.clone(), here)?.unchecked().with_written(run.written.clone()))
     }
 
-    /// 22012 and the like for what is wrong with constants, whether a row needs them or not. The folded queries do not run: they do not always
-    /// give the same rows.
-    fn check_constants(&self, run: &Run, here: &Here<'_>) -> Result<()> {
-        std::iter::once(&self.query)
-            .chain(clauses(&self.query))
-            .try_for_each(|part| rupg_exec::prepare(part.clone(), here)?.fold(Some(&run.parameters), here).map(drop))
+    fn folded(&self, run: &Run, here: &Here<'_>) -> Result<Plan> {
+        let folded = fold::folded(self.query.clone(), &run.parameters, here)?;
+        for clause in clauses(&self.query) {
+            fold::folded(clause.clone(), &run.parameters, here)?;
+        }
+        // A folded plan also merges subqueries into their query, so that joins in system views begin with the statement's conditions.
+        // Merging would carry conditions past a barrier.
+        let may_merge = self.query.relations.iter().all(|relation| relation.subquery.is_none())
+            || (system::has_view(&self.query) && !Gate::has_barrier(&self.query));
+        let plan = if may_merge { folded } else { rupg_exec::prepare(folded.query().clone(), here)? };
+        Ok(plan.unchecked().with_written(run.written.clone()))
     }
 }

@@ -4,7 +4,7 @@ use rupg_common::Result;
 use rupg_types::Value;
 
 use crate::{
-    Facts, NoHost, calls,
+    Facts, NoHost, calls, fold,
     statement::{Rows, Statement, Tables},
     tree::{
         Column, Expr, ExprKind, FromItem, Query, Relation, Target, Var, Volatility, behaviour, is_closed,
@@ -19,7 +19,7 @@ impl Statement {
         let here = calls::running(facts, &self.names, &NoHost, &tables);
         let mut query = self.query.clone();
         put_parameters(&mut query, parameters);
-        let mut query = rupg_exec::prepare(query, &here)?.fold(None, &here)?.query().clone();
+        let mut query = fold::folded(query, &[], &here)?.query().clone();
         // What hangs on the session alone is the same for all rows.
         query.each_expr_mut(0, &mut |expr, _| {
             expr.each_mut(0, &mut |expr, _| {

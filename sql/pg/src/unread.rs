@@ -38,6 +38,13 @@ fn keep_sets(expr: &mut Expr) {
     });
 }
 
+/// The statement has a query of WITH whose columns are all computed, read or not.
+pub(crate) fn keeps_rows(query: &Query) -> bool {
+    let mut readers = BTreeMap::new();
+    count_readers(query, &mut readers);
+    readers.values().any(|count| *count > 1)
+}
+
 /// How many places read each query of WITH. PostgreSQL computes all of it where it keeps the rows: for several readers or by MATERIALIZED.
 fn count_readers(query: &Query, readers: &mut BTreeMap<String, usize>) {
     for relation in &query.relations {
@@ -92,10 +99,15 @@ fn of_one(query: &mut Query, readers: &BTreeMap<String, usize>) {
                     leaf.into_iter().for_each(|leaf| without(leaf, &read, is_computed));
                 }
             }
-            Some(inner) => without(inner, &read, |target| target.first_set_call().is_some() || is_volatile(target)),
+            Some(inner) => without(inner, &read, always_runs),
             None => {}
         }
     }
+}
+
+/// A column that is computed even if nothing reads it.
+pub(crate) fn always_runs(column: &Expr) -> bool {
+    column.first_set_call().is_some() || is_volatile(column)
 }
 
 /// Makes columns NULL that are not read, but for those that are `computed` all the same.

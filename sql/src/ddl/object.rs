@@ -22,6 +22,8 @@ use crate::{
 fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
     let mut names = if parsed.stands_alone() {
         names::for_definition(parsed.text(), catalog)
+    } else if parsed.drops_only_named() {
+        names::for_drop(parsed.text(), catalog)
     } else {
         names::all(parsed.text(), catalog)
     }?;

@@ -308,6 +308,14 @@ impl<'a> Compiler<'a> {
 
     fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Compiled {
         let (left, right) = (self.operand(left)?, self.operand(right)?);
+        // Constant folding may drop the other operand, and with it its errors.
+        let drops = |null: &Typed, other: &Typed| {
+            matches!(null.scalar, Scalar::Literal(Datum::Null))
+                && !matches!(other.scalar, Scalar::Literal(_) | Scalar::Column(_) | Scalar::Param(_))
+        };
+        if drops(&left, &right) || drops(&right, &left) {
+            return Err(Refusal::Unknown);
+        }
         // What has no type takes the other side's.
         let left = self.adopt(left, right.column_type.pg_type)?;
         let right = self.adopt(right, left.column_type.pg_type)?;

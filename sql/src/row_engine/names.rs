@@ -141,6 +141,31 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names>
     wanted.names()
 }
 
+/// The objects that a [plain DROP](pg::Parsed::drops_only_named) names, and all that may stand in its way.
+pub fn for_drop(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    let mut wanted = Wanted::defining(sql, snapshot);
+    wanted.follow();
+    let may_go = |object: &&&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Function);
+    let named = wanted.objects.values().filter(may_go).map(|object| object.id);
+    let users =
+        closure(named, |id| snapshot.objects().filter(move |user| user.objects.contains(&id)).map(|user| user.id));
+    users.into_iter().for_each(|id| wanted.by_id(id));
+    wanted.dependent_tables();
+    wanted.follow();
+    wanted.names()
+}
+
+/// The ids that `step` reaches from `first`, and those of `first`.
+fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: impl Fn(u32) -> I) -> BTreeSet<u32> {
+    let (mut next, mut reached) = (Vec::from_iter(first), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if reached.insert(id) {
+            next.extend(step(id));
+        }
+    }
+    reached
+}
+
 /// What the names in expressions of a table mean.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
     let mut wanted = Wanted::new("", snapshot);
@@ -163,13 +188,7 @@ pub fn all(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
         .tables()
         .filter(|table| lower.contains("index") && is_indexed(table))
         .for_each(|table| wanted.table(table));
-    // Whoever drops a type has to hear which columns are of it.
-    // The same for functions that tables call.
-    let typed = |table: &&Table| {
-        !table.family.callable.is_empty()
-            || table.columns.iter().any(|column| object_of(column.column_type.pg_type.oid()).is_some())
-    };
-    snapshot.tables().filter(typed).for_each(|table| wanted.table(table));
+    wanted.dependent_tables();
     // Whoever drops a schema has to hear what is in it.
     snapshot.tables().filter(|table| named.contains(&table.schema.as_str())).for_each(|table| wanted.table(table));
     let sequences = snapshot.sequences().filter(|sequence| named.contains(&sequence.schema.as_str()));
@@ -209,6 +228,15 @@ impl<'a> Wanted<'a> {
         let schemas =
             snapshot.objects().filter(|object| object.kind == ObjectKind::Schema).map(|schema| (schema.id, schema));
         Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
+    }
+
+    /// Adds the tables that depend on a type or a function of a user.
+    fn dependent_tables(&mut self) {
+        let depends = |table: &&Table| {
+            !table.family.callable.is_empty()
+                || table.columns.iter().any(|column| object_of(column.column_type.pg_type.oid()).is_some())
+        };
+        self.snapshot.tables().filter(depends).for_each(|table| self.table(table));
     }
 
     /// Adds the objects of some kinds that are made of the wanted tables.
@@ -276,6 +304,8 @@ impl<'a> Wanted<'a> {
             let snapshot = self.snapshot;
             let standard = words.contains(INFORMATION_SCHEMA);
             self.speaks |= words.iter().any(|word| word.starts_with("reg") || word.starts_with("to_reg"));
+            // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
+            self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
             if words.contains(cluster::FLAREDB) {
                 let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
                 self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
@@ -437,7 +467,10 @@ impl Making<'_> {
         for temporary in object.path.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
             self.names.add_schema(temporary)?;
         }
-        match self.names.add_object(object.id, &object.statements, &object.path) {
+        let parts = closure([object.id], |id| {
+            self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
+        });
+        match self.names.add_object_of(object.id, &object.statements, &object.path, &parts) {
             // A comment on something that has another name by now.
             Err(_) if object.kind == ObjectKind::Note => Ok(()),
             other => Ok(other?),

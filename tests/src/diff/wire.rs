@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use tokio::sync::Mutex;
 use tokio_postgres::{
     Client,
-    types::{Format, FromSql, IsNull, ToSql, Type, to_sql_checked},
+    types::{Format, FromSql, IsNull, Kind, ToSql, Type, to_sql_checked},
 };
 
 use super::tree::Parameter;
@@ -20,6 +20,7 @@ pub struct Cell(pub String);
 
 impl<'a> FromSql<'a> for Cell {
     fn from_sql(wire_type: &Type, raw: &'a [u8]) -> Result<Self, Failure> {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         Ok(Cell(match *wire_type {
             Type::BOOL => bool::from_sql(wire_type, raw)?.to_string(),
             Type::INT2 => i16::from_sql(wire_type, raw)?.to_string(),
@@ -29,7 +30,9 @@ impl<'a> FromSql<'a> for Cell {
             Type::FLOAT8 => f64::from_sql(wire_type, raw)?.to_string(),
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => String::from_utf8_lossy(raw).into_owned(),
             Type::NUMERIC => numeric(raw).ok_or("not a numeric")?,
-            _ => raw.iter().map(|byte| format!("{byte:02x}")).collect(),
+            // The flag "has nulls" tells how PostgreSQL happens to store the array: `findings/postgres_array_null_flag.sh`.
+            _ if matches!(wire_type.kind(), Kind::Array(_)) && raw.len() >= 8 => hex(&raw[..4]) + &hex(&raw[8..]),
+            _ => hex(raw),
         }))
     }
 

@@ -22,6 +22,12 @@ async fn a_statement_that_wants_too_much_gets_53200() {
         "SELECT length(string_agg(repeat(n::text, 5000), '')) FROM generate_series(1, 40000) AS n",
         "SELECT length(repeat('x', 900000000))",
         "SELECT generate_series(1, 20000000)",
+        "SELECT generate_series(1, 20000000) ORDER BY 1 LIMIT 1",
+        "SELECT generate_series('2000-01-01'::timestamp, '2000-08-01', '1 second')",
+        "SELECT length(replace(repeat('x', 20000), 'x', repeat('y', 30000)))",
+        "SELECT length(format('%*s', 600000000, 'x'))",
+        "SELECT cardinality(array_fill(1, ARRAY[20000000]))",
+        "SELECT cardinality(string_to_array(repeat('x', 20000000), NULL))",
     ] {
         assert_eq!(refusal(&greedy, sql).await, "53200", "{sql}");
         let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
@@ -29,6 +35,8 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     }
     rows(&modest, "COMMIT").await;
     assert_eq!(rows(&greedy, "SELECT length(repeat('x', 9000000)) FROM t").await, "9000000");
+    assert_eq!(rows(&greedy, "SELECT generate_series(1, 20000000) LIMIT 1").await, "1");
+    assert_eq!(rows(&greedy, "SELECT length(replace(repeat('x', 20000), 'z', repeat('y', 30000)))").await, "20000");
 }
 
 #[tokio::test]

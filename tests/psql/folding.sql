@@ -1,0 +1,17 @@
+-- Constant folding decides which errors a statement raises, and must not change its rows.
+CREATE TABLE folded (id int PRIMARY KEY, a int NOT NULL, b int);
+INSERT INTO folded VALUES (1, 2000000000, 0), (2, 5, 0), (3, 5, 1);
+SELECT id FROM folded WHERE NOT a * a <= NULL;
+SELECT count(*) FROM folded WHERE a / b > 0 OR 1 = 1;
+SELECT a * a + NULL FROM folded WHERE id = 1;
+SELECT id FROM folded WHERE id = 1 AND a * a > NULL;
+UPDATE folded SET b = 7 WHERE a / b > NULL;
+SELECT coalesce(a, 1 / 0) FROM folded ORDER BY b;
+-- A large series makes the statement run over columns.
+SELECT max(n) FROM (SELECT g % 3 AS k, row_number() OVER (PARTITION BY g % 3) AS n FROM generate_series(1, 30000) AS g) AS q;
+SELECT n FROM (SELECT a, rank() OVER (ORDER BY a) AS n FROM folded) AS q ORDER BY n;
+SELECT a IS NULL, coalesce(a, -1), count(*) FROM folded, generate_series(1, 10000) GROUP BY ROLLUP (a) ORDER BY 2;
+SELECT k + 1, count(*) FROM (SELECT 1 AS k FROM folded) AS q GROUP BY ROLLUP (k) ORDER BY 1;
+DROP TABLE folded;
+-- Letters beyond ASCII, without case.
+SELECT 'ÄRGER' ~* '^är\D', 'ärger' !~* 'Ä', 'Ä' ILIKE ANY (ARRAY['x', 'ä']), 'Ä'::name ILIKE 'ä', 'Ä' ~* ALL (ARRAY['ä']);
