@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use proto::{Batch, Epoch, Region, RegionId, Timestamp, wire::RegionError};
+use proto::{Batch, Epoch, KeyRange, Region, RegionId, Timestamp, wire::RegionError};
 use raftstore::{
     ProposeError, RegionSnapshot, ReplicaStatus, StoreHandle, Target,
     engine::{EngineError, Snapshot, SortedRecords},
@@ -36,6 +36,8 @@ pub trait RegionStore: Send + Sync + 'static {
     /// leadership of the term: [`ProposeError::Unknown`] only once the store does not lead in that term any more.
     /// Latches and in-memory locks are held until then, so an implementation must not give up earlier.
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
+    /// Roughly the bytes that a range takes on this store's disk.
+    fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
     /// Builds a file for [`Batch::ingest`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
     /// All replicas as they are at some time after the call, and a view of the store taken later, which proves nothing by itself.
@@ -45,6 +47,9 @@ pub trait RegionStore: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionStore for StoreHandle {
+    fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
+        StoreHandle::approximate_bytes(self, range)
+    }
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
         StoreHandle::sorted_file(self, records)
     }

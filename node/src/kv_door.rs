@@ -113,7 +113,7 @@ impl Rpc for KvDoor {
             self.count(counted, &reply.response);
             return Ok(reply);
         }
-        self.remote(store, request).await
+        Box::pin(self.remote(store, request)).await
     }
     fn local_store(&self) -> Option<StoreId> {
         Some(self.store)

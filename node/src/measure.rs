@@ -84,7 +84,7 @@ impl Sizes {
 }
 
 fn measure(store: &StoreHandle, engine: &dyn Engine, region: &Region) -> Result<(u64, u64), EngineError> {
-    let bytes = store.approximate_bytes(region.id)?;
+    let bytes = store.approximate_bytes(&region.range)?;
     let (mut records, mut seen, mut all) = (0, 0, true);
     walk(engine, &region.range, |_, size| {
         records += 1;

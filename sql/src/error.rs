@@ -412,6 +412,10 @@ impl SqlError {
         let message = "terminating connection due to idle-in-transaction timeout";
         Self::new(SqlState("25P03"), message).fatal()
     }
+    /// 57P05: the client has been silent for too long outside of a transaction; it ends the session.
+    pub fn idle_session() -> Self {
+        Self::new(SqlState("57P05"), "terminating connection due to idle-session timeout").fatal()
+    }
     /// 57P01 because the session's advisory locks may be others' by now; it ends the session.
     pub fn locks_lost() -> Self {
         Self::new(SqlState::ADMIN_SHUTDOWN, "terminating connection because its advisory locks were lost")

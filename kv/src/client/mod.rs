@@ -30,6 +30,7 @@ mod retry;
 mod route;
 mod row_locks;
 mod scan;
+mod size;
 mod sleepers;
 mod snapshot;
 mod spill;

@@ -36,7 +36,7 @@ impl Client {
             Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
             Err(Refusal::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                self.read_at(key, At { ts, from: Source::Leader, own: None }).await
+                Box::pin(self.read_at(key, At { ts, from: Source::Leader, own: None })).await
             }
             Err(refusal) => Err(unexpected(refusal)),
         }

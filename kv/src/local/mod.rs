@@ -160,6 +160,10 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
 
 #[async_trait]
 impl RegionStore for LocalStore {
+    fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
+        self.engine.approximate_size(&range.start, &range.end)
+    }
+
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
         Some(self.find(target).map(|region| RegionSnapshot {
             engine: self.engine.snapshot(),

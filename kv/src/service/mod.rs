@@ -31,6 +31,7 @@ mod proposal;
 mod read;
 mod rows;
 mod safe_point;
+mod size;
 mod sleepers;
 mod spill;
 mod turns;
@@ -244,26 +245,28 @@ impl Inner {
         }
         let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
         let call = Call { inner: self, target, deadline, any_replica, caller: header.into() };
+        // The boxes keep this future as small as a point read needs it.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
-            Body::Scan(request) => call.scan(request).await,
-            Body::Prewrite(request) => call.prewrite(request).await,
-            Body::Commit(request) => call.commit(request).await,
-            Body::Rollback(request) => call.rollback(request).await,
-            Body::CheckTxn(request) => call.check_txn(request).await,
-            Body::CheckSecondaries(request) => call.check_secondaries(request).await,
-            Body::Resolve(request) => call.resolve(request).await,
-            Body::HeartbeatTxn(request) => call.heartbeat(request).await,
-            Body::UnsafeDeleteRange(request) => call.unsafe_delete_range(request).await,
-            Body::FindLocks(request) => call.find_locks(request).await,
-            Body::Sleepers(request) => call.sleepers(request).await,
-            Body::LockRows(request) => call.lock_rows(request).await,
-            Body::RowLocks(request) => call.row_locks(request).await,
-            Body::Validate(request) => call.validate(request).await,
-            Body::DropGenerations(request) => call.drop_generations(request).await,
-            Body::Outlive(_) => call.outlive().await,
-            Body::Load(request) => call.load(request).await,
-            Body::Gateway(request) => call.gateway(request).await,
+            Body::Scan(request) => Box::pin(call.scan(request)).await,
+            Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
+            Body::Commit(request) => Box::pin(call.commit(request)).await,
+            Body::Rollback(request) => Box::pin(call.rollback(request)).await,
+            Body::CheckTxn(request) => Box::pin(call.check_txn(request)).await,
+            Body::CheckSecondaries(request) => Box::pin(call.check_secondaries(request)).await,
+            Body::Resolve(request) => Box::pin(call.resolve(request)).await,
+            Body::HeartbeatTxn(request) => Box::pin(call.heartbeat(request)).await,
+            Body::UnsafeDeleteRange(request) => Box::pin(call.unsafe_delete_range(request)).await,
+            Body::FindLocks(request) => Box::pin(call.find_locks(request)).await,
+            Body::Sleepers(request) => Box::pin(call.sleepers(request)).await,
+            Body::LockRows(request) => Box::pin(call.lock_rows(request)).await,
+            Body::RowLocks(request) => Box::pin(call.row_locks(request)).await,
+            Body::Validate(request) => Box::pin(call.validate(request)).await,
+            Body::DropGenerations(request) => Box::pin(call.drop_generations(request)).await,
+            Body::Outlive(_) => Box::pin(call.outlive()).await,
+            Body::Load(request) => Box::pin(call.load(request)).await,
+            Body::Size(request) => Box::pin(call.size(request)).await,
+            Body::Gateway(request) => Box::pin(call.gateway(request)).await,
         }?;
         reply.response.newest_reads = self.concurrency.newest().told();
         Ok(reply)

@@ -423,12 +423,9 @@ impl StoreHandle {
         self.shared.replicas.changes()
     }
 
-    /// Roughly what a region takes on this store's disk, bytes.
-    pub fn approximate_bytes(&self, region: RegionId) -> Result<u64, EngineError> {
-        match self.shared.replicas.with(region, |replica| replica.view.load().region.clone()) {
-            Some(region) => self.shared.engine.approximate_size(&region.range.start, &region.range.end),
-            None => Ok(0),
-        }
+    /// Roughly what a range takes on this store's disk, bytes.
+    pub fn approximate_bytes(&self, range: &proto::KeyRange) -> Result<u64, EngineError> {
+        self.shared.engine.approximate_size(&range.start, &range.end)
     }
 
     /// Follows who leads a region, as the replica here sees it; while there is none, nobody does. Meant for a few

@@ -128,11 +128,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     async fn next_message(&mut self) -> Result<Frame, Fault> {
+        let at_rest = std::mem::take(&mut self.at_rest);
+        if let Some(frame) = self.wire.buffered()? {
+            return Ok(frame);
+        }
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
         let backend = Arc::clone(self.session.backend());
-        let limit = self.session.idle_limit().filter(|_| std::mem::take(&mut self.at_rest));
+        let limit = self.session.idle_limit().filter(|_| at_rest);
         let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());
         loop {
             tokio::select! {
@@ -141,7 +145,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 _ = self.phase.wait_for(over) => return Err(Fault::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(Fault::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.skipping => {}
-                () = &mut idle => return Err(Fault::Statement(SqlError::idle_in_transaction())),
+                error = &mut idle => return Err(Fault::Statement(error)),
             }
             self.notifications();
             self.wire.flush().await?;

@@ -101,10 +101,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         !self.input.is_empty()
     }
 
+    /// The next message, if all of it has been read already.
+    pub fn buffered(&mut self) -> Result<Option<Frame>, WireError> {
+        Ok(Frame::cut(&mut self.input)?)
+    }
+
     /// The next message; `None` when the client left without a goodbye. Safe to cancel.
     pub async fn message(&mut self) -> Result<Option<Frame>, WireError> {
         loop {
-            if let Some(frame) = Frame::cut(&mut self.input)? {
+            if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
             }
             self.admit_long_message()?;
@@ -150,13 +155,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Sends everything written so far.
+    /// Sends everything written so far. After a cancel, the next call sends the rest.
     pub async fn flush(&mut self) -> io::Result<()> {
         self.flush_due = false;
         if !self.output.is_empty() {
-            self.stream.write_all(&self.output).await?;
-            self.output.clear();
-            if self.output.capacity() > KEEP_BYTES {
+            let is_large = self.output.capacity() > KEEP_BYTES;
+            self.stream.write_all_buf(&mut self.output).await?;
+            if is_large {
                 self.output = BytesMut::with_capacity(INPUT_BYTES);
             }
         }
@@ -228,6 +233,17 @@ mod tests {
             read = client.read_exact(&mut got) => read.unwrap(),
         };
         assert_eq!(&got, b"1\0\0\0\x041\0\0\0\x04", "both answers in one go, before the server waits");
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_flush_repeats_no_byte() {
+        let (mut client, server) = duplex(3);
+        let mut wire = Wire::new(server, MessageBudget::new(0));
+        wire.say().message(ParseComplete::new());
+        assert!(futures::FutureExt::now_or_never(wire.flush()).is_none());
+        let mut got = Vec::new();
+        tokio::join!(client.read_to_end(&mut got), wire.close()).0.unwrap();
+        assert_eq!(got, b"1\0\0\0\x04");
     }
 
     #[tokio::test]

@@ -132,8 +132,8 @@ impl Advisory {
     }
 
     fn lost(&self, state: &State) -> bool {
-        let kept = state.lapses == self.catalog.lapses() && self.catalog.holds();
-        !state.held.is_empty() && !kept && !self.plant.has(Planted::KeepLostLocks)
+        let kept = || state.lapses == self.catalog.lapses() && self.catalog.holds();
+        !state.held.is_empty() && !kept() && !self.plant.has(Planted::KeepLostLocks)
     }
 
     /// The session has locks, which end with its gateway's lease.

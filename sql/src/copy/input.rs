@@ -147,6 +147,10 @@ impl Input {
     pub fn drawn(&self) -> &[usize] {
         &self.drawn
     }
+    /// False when a CHECK constraint has to wait for the values of sequences. The writer checks the rows then.
+    pub fn checks_rows(&self) -> bool {
+        self.drawn.is_empty() || self.table.checks.is_empty()
+    }
     /// Adds a chunk. All rows of the one before must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
         match &mut self.source {
@@ -266,7 +270,7 @@ impl Input {
         if fields.len() > self.columns.len() {
             return Err(self.in_line(bad_format("extra data after last expected column")));
         }
-        if let Some(target) = &self.target {
+        if let Some(target) = self.target.as_ref().filter(|_| self.checks_rows()) {
             target.check_row(&row).map_err(|error| self.in_line(error))?;
         }
         Ok(row)

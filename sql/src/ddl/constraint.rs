@@ -37,6 +37,8 @@ pub struct Alone {
     pub lock_timeout: Option<Duration>,
     /// What ends the statement while it reads and writes many rows.
     pub(crate) guard: Guard,
+    /// Shows the progress of index builds.
+    pub(crate) backend: Arc<crate::session::Backend>,
 }
 
 impl Alone {

@@ -23,7 +23,7 @@ use crate::{
     error::{SqlError, SqlResult},
     gateway::Gateway,
     query::scan::bounds::prefix_end,
-    session::simple::others_first,
+    session::{Backend, simple::others_first},
     types::Datum,
 };
 
@@ -41,7 +41,12 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees. They are visible at the
 /// timestamp that this returns. 23505 when a value is several rows'.
-pub async fn load((gateway, reader): (&Gateway, &Txn), table: &Table, index: IndexCodec) -> SqlResult<Timestamp> {
+pub async fn load(
+    (gateway, reader): (&Gateway, &Txn),
+    table: &Table,
+    index: IndexCodec,
+    backend: &Backend,
+) -> SqlResult<Timestamp> {
     let client = gateway.client();
     let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
     let unique = index.descriptor.unique;
@@ -57,7 +62,7 @@ pub async fn load((gateway, reader): (&Gateway, &Txn), table: &Table, index: Ind
                 other => other.into(),
             })
         };
-        let (next, ()) = try_join(reading.next(), write).await?;
+        let (next, ()) = try_join(reading.next(backend), write).await?;
         if next.is_empty() {
             return Ok(client.timestamp().await?);
         }
@@ -85,13 +90,14 @@ impl Reading {
     }
 
     /// The next entries; none at the end.
-    async fn next(&mut self) -> SqlResult<Rows> {
+    async fn next(&mut self, backend: &Backend) -> SqlResult<Rows> {
         let mut entries = Rows::default();
         while entries.bytes() < SORTED_BYTES
             && let Some(page) = self.scan.next_page().await?
         {
             // Where nothing is waited for, a cancel would not be seen before the end.
             others_first().await;
+            backend.progresses(page.rows.len(), 0);
             for (key, value) in page.rows {
                 // A NULL has no field that would take the place of the row's before.
                 self.row.fill(Datum::Null);
@@ -106,7 +112,7 @@ impl Reading {
 }
 
 /// The same while others write: the index is not public, and everybody keeps it up.
-pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32) -> SqlResult<()> {
+pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32, backend: &Backend) -> SqlResult<()> {
     let target = Target::new(Arc::clone(table));
     let Some(codec) = target.indexes.iter().find(|known| known.descriptor.id == index) else { return Ok(()) };
     let mut rest = table.rows();
@@ -116,7 +122,8 @@ pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32) -> Sql
         others_first().await;
         match fill_batch(gateway, &target, codec, &rest, rows).await {
             Ok(None) => return Ok(()),
-            Ok(Some(last)) => {
+            Ok(Some((last, count))) => {
+                backend.progresses(count, 0);
                 // No key begins with another one.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
                 (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());
@@ -130,23 +137,23 @@ pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32) -> Sql
     }
 }
 
-/// Writes the entries of the first rows of a range; the key of the last one, `None` when there is none.
+/// Writes the entries of the first rows of a range; the key of the last one and their number, `None` when there is none.
 async fn fill_batch(
     gateway: &Gateway,
     target: &Target,
     index: &IndexCodec,
     range: &KeyRange,
     rows: u64,
-) -> SqlResult<Option<Bytes>> {
+) -> SqlResult<Option<(Bytes, usize)>> {
     let txn = gateway.client().begin().await?;
     let mut scan = txn.scan(ScanOptions { range: range.clone(), limit: rows, ..Default::default() });
     let mut entries: Vec<(Entry, Vec<Datum>)> = Vec::new();
-    let mut last = None;
+    let mut last: Option<(Bytes, usize)> = None;
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let row = target.codec.decode(&key, &value)?;
             entries.extend(index.entries(&row, &key)?.into_iter().map(|entry| (entry, row.clone())));
-            last = Some(key);
+            last = Some((key, last.map_or(1, |(_, count)| count + 1)));
         }
     }
     for (entry, row) in missing(&txn, target, index, entries).await? {

@@ -310,7 +310,8 @@ pub async fn fill_in(
     let entries = (table.storage_id, index.id);
     garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Index(entries.0, entries.1)).await?;
     let filled = alone.guard.run(async {
-        let at = fill::load((gateway, &reader), &new, codec).await?;
+        alone.backend.begins_progress("CREATE INDEX", table.id, index.id);
+        let at = fill::load((gateway, &reader), &new, codec, &alone.backend).await?;
         validate::unique(gateway, &new, &index).await.map(|()| at)
     });
     let at = match filled.await {
@@ -354,6 +355,7 @@ pub async fn build_concurrently(
         push(table);
         set_state(table, index, false, true);
     };
+    alone.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(create.to_string());
     let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
     let ask = Ask { wait: true, timeout: alone.lock_timeout, label };
@@ -367,7 +369,7 @@ pub async fn build_concurrently(
         // The record's schema has its database in it, and the record lacks the functions that expressions call.
         let written =
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
-        fill::beside_writers(gateway, &Arc::new(written), index).await
+        fill::beside_writers(gateway, &Arc::new(written), index, &alone.backend).await
     });
     if let Err(error) = filled.await {
         give_up(gateway, &known_by, index).await;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
-    wire::{SessionState, SessionStatus, SignalRequest},
+    wire::{Progress, SessionState, SessionStatus, SignalRequest},
 };
 use tokio::sync::Notify;
 
@@ -96,6 +96,7 @@ struct Activity {
     state_changed_us: u64,
     application_name: String,
     transaction: Option<Open>,
+    progress: Option<Progress>,
 }
 
 #[derive(Debug)]
@@ -260,6 +261,19 @@ impl Backend {
         activity.go_to(SessionState::Active, now_us);
     }
 
+    /// The running statement begins a COPY or an index build. An id of 0 means none.
+    pub(crate) fn begins_progress(&self, command: &str, table: u32, index: u32) {
+        self.activity.lock().progress = Some(Progress { command: command.to_owned(), table, index, rows: 0, bytes: 0 });
+    }
+
+    /// That work has got through so many rows and bytes more.
+    pub(crate) fn progresses(&self, rows: usize, bytes: usize) {
+        if let Some(progress) = &mut self.activity.lock().progress {
+            progress.rows += rows as u64;
+            progress.bytes += bytes as u64;
+        }
+    }
+
     /// The running statement.
     pub(crate) fn label(&self) -> Bytes {
         Bytes::copy_from_slice(&self.activity.lock().query)
@@ -285,6 +299,7 @@ impl Backend {
         let open = activity.transaction.as_ref();
         SessionStatus {
             pid: self.pid,
+            progress: activity.progress.clone(),
             database: self.database.name.clone(),
             database_id: self.database.id,
             user: self.user.clone(),
@@ -306,6 +321,7 @@ impl Backend {
 impl Activity {
     fn go_to(&mut self, state: SessionState, now_us: u64) {
         self.state = state;
+        self.progress = None;
         self.state_changed_us = now_us;
     }
 }

@@ -76,6 +76,7 @@ impl Session {
             "pg_current_xact_id" | "txid_current" | "pg_current_snapshot" | "txid_current_snapshot" => {
                 self.transaction_id(name).await
             }
+            _ if name.ends_with("_size") => self.size(name, arguments).await,
             "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
             _ => match Locking::named(name) {
                 Some(locking) => {

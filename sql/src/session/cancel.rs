@@ -45,6 +45,7 @@ impl Guard {
             };
             let mut work = pin!(work);
             let work = std::future::poll_fn(|context| {
+                cancel.check()?;
                 cancel.memory().check(0)?;
                 let before = memory::thread_bytes();
                 let polled = work.as_mut().poll(context);
@@ -53,8 +54,9 @@ impl Guard {
             });
             tokio::select! {
                 biased;
-                error = cancel.cancelled() => Err(error),
+                // Work that is ready at once registers no waker.
                 done = work => done,
+                error = cancel.cancelled() => Err(error),
                 () = timeout => {
                     Err(SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout"))
                 }

@@ -307,7 +307,7 @@ impl Session {
     pub(super) fn isolation(&self) -> SqlResult<Isolation> {
         match &self.transaction.state {
             State::Open(open) => Ok(open.isolation),
-            _ => Isolation::named(self.settings.show("default_transaction_isolation")?),
+            _ => Ok(self.settings.typed.default_isolation),
         }
     }
 
@@ -522,7 +522,14 @@ impl Session {
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
         let serializable = self.isolation()? == Isolation::Serializable;
-        let alone = Alone { single, txn, serializable, lock_timeout: self.lock_timeout(), guard: self.guard() };
+        let alone = Alone {
+            single,
+            txn,
+            serializable,
+            lock_timeout: self.lock_timeout(),
+            guard: self.guard(),
+            backend: Arc::clone(&self.backend),
+        };
         let open = self.open(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
         let searched = self.searched(&pending.catalog, true);

@@ -1,11 +1,12 @@
 //! COPY in a session.
 //!
-//! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has three ways to store rows:
+//! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has four ways to store rows:
 //!
 //! | table | |
 //! | --- | --- |
 //! | made in this transaction | written at once, in batches |
 //! | partitioned, or with triggers or generated columns, or the statement has WHERE | by INSERT statements |
+//! | blank, with many rows to come | in bulk, see [`staging`] |
 //! | any other | through the transaction's buffer |
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use super::{
     Active, Session, Step,
     plan::PlanKind,
     portal::{Portal, Prepared, Progress, Running, Source, Tag},
+    staging::{self, Staged},
     step::{CopyFormat, RowBatch},
     transaction::State,
 };
@@ -62,6 +64,7 @@ pub(super) struct CopyIn {
     target: Target,
     input: Input,
     sink: Sink,
+    staged: Option<Staged>,
     /// Columns that sequences fill.
     drawn: Vec<(usize, Sequence)>,
     /// Rows that were read and not given to the sink.
@@ -78,6 +81,8 @@ pub(super) struct CopyIn {
 enum Sink {
     /// Into a storage id nobody else knows: committed in batches.
     Bulk(Box<BulkWriter>),
+    /// Rows are gathered until they are enough for staging.
+    Undecided,
     /// Into the transaction's buffer, which makes room when it is full.
     Buffer,
     /// By INSERT statements.
@@ -164,6 +169,7 @@ impl CopyIn {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() => 1,
             Sink::Bulk(_) | Sink::Buffer => ROWS_AT_ONCE,
+            Sink::Undecided => staging::LEAST_ROWS,
             Sink::Insert(inserts) => inserts.rows_at_once(),
         }
     }
@@ -217,6 +223,7 @@ impl Session {
         let fields = query.plan.fields.iter().flat_map(|fields| fields.iter());
         let columns = fields.map(|field| (field.name.clone(), field.column_type));
         let writer = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
+        self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
         Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
     }
 
@@ -232,13 +239,17 @@ impl Session {
                     }
                     Stage::Rows => {
                         match self.advance(&mut copy.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
-                            Some(Step::Rows(batch)) => copy.write(&batch)?,
+                            Some(Step::Rows(batch)) => {
+                                copy.write(&batch)?;
+                                self.backend.progresses(batch.len(), 0);
+                            }
                             _ => {
                                 copy.writer.finish();
                                 copy.stage = Stage::End;
                             }
                         }
                         if let Some(data) = copy.writer.take() {
+                            self.backend.progresses(0, data.iter().map(|message| message.len()).sum());
                             return Ok(Some(Step::CopyData(data)));
                         }
                     }
@@ -321,7 +332,7 @@ impl Session {
             (input, Sink::Insert(Box::new(Inserts::new(&table, copy)?)))
         } else {
             let input = Input::new(target.clone(), copy, &self.settings.format, now_us)?;
-            (input, self.sink(&target).await?)
+            (input, self.sink(&target, single).await?)
         };
         let named = table.named_types().collect::<Vec<_>>().join(" ");
         if !named.is_empty() {
@@ -339,6 +350,7 @@ impl Session {
             target,
             input,
             sink,
+            staged: None,
             drawn,
             rows: Vec::new(),
             unstored: 0,
@@ -347,15 +359,16 @@ impl Session {
             single,
             later,
         }));
+        self.backend.begins_progress("COPY FROM", table.id, 0);
         Ok(Source::CopyIn)
     }
 
     /// Where whole rows of a table go.
-    async fn sink(&mut self, target: &Target) -> SqlResult<Sink> {
+    async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         let storage = target.table.storage_id;
         let pending = self.open(false)?.pending.as_mut();
         let Some(pending) = pending.filter(|pending| pending.unpublished.contains(&storage)) else {
-            return Ok(Sink::Buffer);
+            return Ok(if single && staging::suits(&target.table) { Sink::Undecided } else { Sink::Buffer });
         };
         Arc::make_mut(pending).fill(storage);
         garbage::note(self.gateway.client(), self.gateway.id(), garbage::Garbage::Storage(storage)).await?;
@@ -366,6 +379,7 @@ impl Session {
     pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
         let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
         copy.unstored += data.len();
+        self.backend.progresses(0, data.len());
         copy.input.feed(data);
         let fed = self.copy_rows(&mut copy).await;
         self.copied(copy, fed)
@@ -394,21 +408,41 @@ impl Session {
 
     async fn copy_rows(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         self.backend.cancel.check()?;
-        let most = copy.rows_at_once();
+        let mut read = 0;
         while let Some(row) = copy.input.next_row()? {
+            read += 1;
             copy.rows.push(row);
-            if copy.rows.len() >= most {
+            if copy.rows.len() >= copy.rows_at_once() {
                 self.store_copied(copy).await?;
             }
         }
+        self.backend.progresses(read, 0);
         match copy.unstored > BYTES_AT_ONCE {
             true => self.store_copied(copy).await,
             false => Ok(()),
         }
     }
 
+    /// Chooses the sink before the first rows are stored.
+    async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        if copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE {
+            copy.staged = self.stage(&copy.target.table).await?;
+        }
+        copy.sink = match &copy.staged {
+            Some(staged) => {
+                copy.target = Target::new(Arc::clone(&staged.successor));
+                Sink::Bulk(Box::new(BulkWriter::new(self.gateway.client().clone(), copy.target.clone())))
+            }
+            None => Sink::Buffer,
+        };
+        Ok(())
+    }
+
     /// Gives the rows that were read to the sink.
     async fn store_copied(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        if matches!(copy.sink, Sink::Undecided) {
+            self.decide(copy).await?;
+        }
         let mut rows = std::mem::take(&mut copy.rows);
         copy.unstored = 0;
         if rows.is_empty() {
@@ -434,6 +468,9 @@ impl Session {
         match &mut copy.sink {
             Sink::Bulk(writer) => {
                 for row in &rows {
+                    if !copy.input.checks_rows() {
+                        copy.target.check_row(row)?;
+                    }
                     let key = copy.target.codec.key(row).map_err(|error| copy.input.placed(error))?;
                     let value = copy.target.codec.value(row).map_err(|error| copy.input.placed(error))?;
                     writer.push(key, value, row).await?;
@@ -520,6 +557,9 @@ impl Session {
         self.store_copied(copy).await?;
         if let Sink::Bulk(writer) = &mut copy.sink {
             writer.finish().await?;
+        }
+        if let Some(staged) = copy.staged.take() {
+            self.adopt(staged).await?;
         }
         let settles = !matches!(copy.sink, Sink::Insert(_)) && copy.target.table.checks_new_rows();
         match settles {

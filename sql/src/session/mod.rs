@@ -18,10 +18,12 @@
 //! | `own` | statements without a plan, a file each |
 //! | `constraints` | what is checked at COMMIT |
 //! | `copy` | COPY |
+//! | `staging` | COPY into a blank table, in bulk |
 //! | `past` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `extended` | the messages of the extended protocol |
 //! | `called` | functions that ask the session |
+//! | `sizes` | `pg_table_size` and its kin |
 //! | `tables` | system tables about the session |
 //! | `temporary` | the end of temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
@@ -52,6 +54,8 @@ mod scroll;
 pub(crate) mod search_path;
 pub mod settings;
 pub(crate) mod simple;
+mod sizes;
+mod staging;
 mod start_options;
 pub mod step;
 mod table_locks;
@@ -61,9 +65,9 @@ mod transaction;
 mod triggers;
 mod zone;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use kv::Instant;
 use proto::wire::SessionState;
 
@@ -137,8 +141,8 @@ pub struct Session {
     backend: Arc<Backend>,
     settings: Settings,
     transaction: Transaction,
-    statements: HashMap<String, Arc<Prepared>>,
-    portals: HashMap<String, Portal>,
+    statements: BTreeMap<String, Arc<Prepared>>,
+    portals: BTreeMap<String, Portal>,
     active: Active,
     copy_in: Option<Box<CopyIn>>,
     notices: Vec<SqlError>,
@@ -175,8 +179,8 @@ impl Session {
             settings: Settings::default(),
             backend,
             transaction,
-            statements: HashMap::new(),
-            portals: HashMap::new(),
+            statements: BTreeMap::new(),
+            portals: BTreeMap::new(),
             active: Active::Nothing,
             copy_in: None,
             notices: Vec::new(),
@@ -207,12 +211,15 @@ impl Session {
     pub fn status(&self) -> TransactionStatus {
         self.transaction.status()
     }
-    /// `idle_in_transaction_session_timeout`: completes when the client, from now on, has left a transaction open for so long.
-    pub fn idle_limit(&self) -> Option<BoxFuture<'static, ()>> {
-        let limit = self.settings.milliseconds("idle_in_transaction_session_timeout");
-        let counts = limit > 0 && self.status() != TransactionStatus::Idle;
-        counts.then(|| self.gateway.config().clock.sleep(Duration::from_millis(limit)))
+    /// Completes with a fatal error when the client, from now on, has been silent for too long: 25P03 in a transaction, 57P05 outside.
+    pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
+        let (limit, error) = match self.status() {
+            TransactionStatus::Idle => (self.settings.typed.idle_session_timeout?, SqlError::idle_session()),
+            _ => (self.settings.typed.idle_in_transaction_timeout?, SqlError::idle_in_transaction()),
+        };
+        Some(self.gateway.config().clock.sleep(limit).map(|()| error).boxed())
     }
+
     /// For ReadyForQuery: the session waits for the client now.
     pub fn rest(&mut self) -> TransactionStatus {
         let status = self.status();

@@ -1,6 +1,9 @@
 //! Prepared statements and portals.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, LazyLock},
+};
 
 use super::{
     copy::CopyOut,
@@ -147,8 +150,13 @@ impl Running {
         Self::with_tag(Tag::Fixed(tag.into()))
     }
     pub(super) fn with_tag(tag: Tag) -> Self {
-        let shape = RowShape { types: Vec::new(), settings: Default::default() };
-        Running { shape: Arc::new(shape), ready: VecDeque::new(), source: Source::Nothing, tag, sent: 0, single: false }
+        static NO_COLUMNS: LazyLock<Arc<RowShape>> =
+            LazyLock::new(|| Arc::new(RowShape { types: Vec::new(), settings: Default::default() }));
+        Running::new(Arc::clone(&NO_COLUMNS), tag)
+    }
+
+    pub(super) fn new(shape: Arc<RowShape>, tag: Tag) -> Self {
+        Running { shape, ready: VecDeque::new(), source: Source::Nothing, tag, sent: 0, single: false }
     }
     /// How many rows an INSERT has written.
     pub(super) fn inserted(&self) -> SqlResult<u64> {

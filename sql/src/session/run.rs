@@ -94,8 +94,7 @@ impl Session {
 
     /// `None`: whoever waits for a lock waits as long as it takes.
     pub(super) fn lock_timeout(&self) -> Option<Duration> {
-        let timeout = self.settings.milliseconds("lock_timeout");
-        (timeout > 0).then(|| Duration::from_millis(timeout))
+        self.settings.typed.lock_timeout
     }
 
     /// A new statement starts: earlier cancels do not concern it, its time runs.
@@ -103,9 +102,8 @@ impl Session {
         self.backend.runs(sql, self.gateway.now_us());
         self.backend.cancel.reset();
         self.transaction.procedure_catalog = None;
-        let timeout = self.settings.milliseconds("statement_timeout");
-        let now = self.gateway.config().clock.now();
-        self.deadline = (timeout > 0).then(|| now + Duration::from_millis(timeout));
+        self.deadline =
+            self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
     }
 
@@ -124,7 +122,7 @@ impl Session {
         };
         let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
         loop {
-            let started = self.start_command(portal, single).await;
+            let started = Box::pin(self.start_command(portal, single)).await;
             match started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single)) {
                 Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
                 started => return started,
@@ -206,7 +204,7 @@ impl Session {
         if let Some(moment) = &plan.as_of {
             Box::pin(self.look_back(moment, &plan)).await?;
         }
-        if self.settings.reads_nearest() {
+        if self.settings.typed.reads_nearest {
             Box::pin(self.look_nearby(&plan, single)).await?;
         }
         if plan.writes && self.open(false)?.read_only {
@@ -345,20 +343,19 @@ impl Session {
             return Ok(None);
         }
         let now_us = self.open(false)?.now_us;
-        let settings = self.settings.format.clone();
-        let env = crate::eval::Env { row: &[], params, now_us, settings: &settings };
+        let shape = self.shape(plan);
+        let env = crate::eval::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
-            let value = guarded(self, async { Ok(client.get_latest(key).await?) }).await?;
+            let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
             if let Some(value) = value {
                 keyrun::project(read, key, &value, &env, &mut rows)?;
             }
         }
         self.checked()?;
         self.rollback();
-        let shape = self.shape(plan);
         Ok(Some(few(shape, rows, Tag::Select)))
     }
 
@@ -463,7 +460,7 @@ impl Session {
         let run = row_engine::by_columns(plan, work, (&backend, &clock, &statistics), self);
         match guard.run(Box::pin(run)).await {
             Ok(Given::Stream(rows)) => return Ok(stream(shape, Source::Query(rows))),
-            Ok(Given::Batches(batches)) => return Ok(given(Running::with_tag(Tag::Select), shape, batches)),
+            Ok(Given::Batches(batches)) => return Ok(given(shape, batches)),
             Ok(Given::Rows(rows)) => {
                 let tag = tag(&rows);
                 return Ok(few(shape, rows, tag));
@@ -524,7 +521,8 @@ impl Session {
                 return Ok(Some(Step::Suspended));
             }
             let single = running.single;
-            match self.fetch(portal).await {
+            let is_drained = matches!(running.source, Source::Nothing);
+            match if is_drained { Ok(None) } else { Box::pin(self.fetch(portal)).await } {
                 Ok(Some(step)) => return Ok(Some(step)),
                 Ok(None) if self.is_fetching(portal) => {}
                 Ok(None) => return self.finish(portal).await.map(Some),
@@ -609,14 +607,13 @@ impl Running {
 }
 
 /// With rows that are there already.
-fn given(mut running: Running, shape: Arc<RowShape>, batches: impl IntoIterator<Item = RecordBatch>) -> Running {
-    running.ready.extend(batches.into_iter().map(|batch| RowBatch::from_arrow(Arc::clone(&shape), batch)));
-    running.shape = shape;
-    running
+fn given(shape: Arc<RowShape>, batches: impl IntoIterator<Item = RecordBatch>) -> Running {
+    let ready = batches.into_iter().map(|batch| RowBatch::from_arrow(Arc::clone(&shape), batch)).collect();
+    Running { ready, ..Running::new(shape, Tag::Select) }
 }
 
 pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
-    let mut running = Running::with_tag(tag);
+    let mut running = Running::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // Rows without columns are rows.
         (0, Tag::Select) => rows.count,
@@ -624,17 +621,13 @@ pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running
         (width, _) => rows.datums.len() / width,
     };
     if count > 0 {
-        running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, rows.datums)]);
+        running.ready = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
     }
-    running.shape = shape;
     running
 }
 
 fn stream(shape: Arc<RowShape>, source: Source) -> Running {
-    let mut running = Running::with_tag(Tag::Select);
-    running.shape = shape;
-    running.source = source;
-    running
+    Running { source, ..Running::new(shape, Tag::Select) }
 }
 
 fn key_tag(plan: &KeyPlan, count: usize) -> String {

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{Arc, LazyLock},
+    time::Duration,
 };
 
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
@@ -147,9 +148,24 @@ pub struct Settings {
     pub format: FormatSettings,
     /// The names of the search path.
     path: Arc<[String]>,
-    row_security: bool,
+    /// What every statement asks for.
+    pub(super) typed: Typed,
     /// The functions that run with settings or a user of their own, the innermost last.
     frames: Vec<Frame>,
+}
+
+/// Settings that are parsed when they change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Typed {
+    pub statement_timeout: Option<Duration>,
+    pub lock_timeout: Option<Duration>,
+    pub idle_in_transaction_timeout: Option<Duration>,
+    pub idle_session_timeout: Option<Duration>,
+    pub default_isolation: Isolation,
+    pub default_read_only: bool,
+    /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
+    pub reads_nearest: bool,
+    row_security: bool,
 }
 
 /// The oids behind SET SESSION AUTHORIZATION and SET ROLE.
@@ -263,7 +279,17 @@ impl Default for Settings {
         });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
         let (start, format) = (Arc::clone(&values), FormatSettings::default());
-        Settings { values, start, format, path, row_security: true, frames: Vec::new() }
+        let typed = Typed {
+            statement_timeout: None,
+            lock_timeout: None,
+            idle_in_transaction_timeout: None,
+            idle_session_timeout: None,
+            default_isolation: Isolation::ReadCommitted,
+            default_read_only: false,
+            reads_nearest: false,
+            row_security: true,
+        };
+        Settings { values, start, format, path, typed, frames: Vec::new() }
     }
 }
 
@@ -285,7 +311,7 @@ impl Settings {
     pub(super) fn actor(&self) -> Actor {
         let Identity { session_user, role } = self.identity();
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
-        Actor { user, session_user, row_security: self.row_security }
+        Actor { user, session_user, row_security: self.typed.row_security }
     }
     /// Takes an identity that the caller has checked; the changes to report.
     pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
@@ -440,10 +466,6 @@ impl Settings {
     pub(super) fn path(&self) -> &Arc<[String]> {
         &self.path
     }
-    /// A duration setting in milliseconds; 0 is "none".
-    pub fn milliseconds(&self, name: &str) -> u64 {
-        self.show(name).ok().and_then(duration).unwrap_or(0)
-    }
     /// A setting that is on or off.
     pub fn is_on(&self, name: &str) -> bool {
         self.show(name).is_ok_and(|value| matches!(value, "on" | "true" | "yes" | "1"))
@@ -461,11 +483,6 @@ impl Settings {
             Severity::Info | Severity::Error | Severity::Fatal => return true,
         };
         least <= MESSAGES.iter().position(|known| *known == place)
-    }
-
-    /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
-    pub fn reads_nearest(&self) -> bool {
-        self.show(READ_FROM).is_ok_and(|value| value == "nearest")
     }
 
     /// Queries go to DataFusion even where the row engine could run them.
@@ -490,7 +507,16 @@ impl Settings {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.path = oids::split_list(value).into(),
             ROLE | SESSION_AUTHORIZATION => self.name_users(),
-            "row_security" => self.row_security = value == "on",
+            "row_security" => self.typed.row_security = value == "on",
+            "statement_timeout" => self.typed.statement_timeout = timeout(value),
+            "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),
+            "lock_timeout" => self.typed.lock_timeout = timeout(value),
+            "idle_in_transaction_session_timeout" => self.typed.idle_in_transaction_timeout = timeout(value),
+            "default_transaction_isolation" => {
+                self.typed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
+            }
+            "default_transaction_read_only" => self.typed.default_read_only = value == "on",
+            READ_FROM => self.typed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
@@ -616,6 +642,11 @@ fn shown_duration(milliseconds: u64) -> String {
     unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
 }
 
+/// 0 means no timeout.
+fn timeout(value: &str) -> Option<Duration> {
+    duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
+}
+
 /// `250`, `250ms`, `2s`, `1min`, `1h`, `1d` in milliseconds.
 fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
@@ -655,7 +686,7 @@ mod tests {
         assert_eq!(settings.set("server_version", "9").unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
         assert_eq!(settings.show("nonsense").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
         settings.set("statement_timeout", "2s").unwrap();
-        assert_eq!(settings.milliseconds("statement_timeout"), 2000);
+        assert_eq!(settings.typed.statement_timeout, Some(Duration::from_secs(2)));
         assert_eq!(settings.set("DateStyle", "ISO, DMY").unwrap().unwrap().1, "ISO, DMY");
         settings.reset_all();
         assert_eq!(settings.show("TimeZone").unwrap(), "Europe/Vienna");

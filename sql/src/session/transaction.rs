@@ -164,7 +164,7 @@ impl Session {
     pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut Open> {
         self.transaction.check()?;
         if matches!(self.transaction.state, State::Idle) {
-            let isolation = Isolation::named(self.settings.show("default_transaction_isolation")?)?;
+            let isolation = self.settings.typed.default_isolation;
             let open = Open {
                 explicit,
                 txn: None,
@@ -172,7 +172,7 @@ impl Session {
                 now_us: self.gateway.config().clock.wall_us() as i64,
                 pending: None,
                 moves: Vec::new(),
-                read_only: self.settings.is_on("default_transaction_read_only"),
+                read_only: self.settings.typed.default_read_only,
                 past: None,
                 near: false,
                 isolation,
@@ -272,9 +272,14 @@ impl Session {
 
     /// Commits the open transaction; without one nothing happens. Whatever the result, it has ended. After a lost answer it is 40003.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
-        // The end of the transaction may bring back a role that sees more.
-        let catalog = self.snapshot();
-        let committed = self.commit_said().await.map_err(|error| catalog.redacted(error));
+        let committed = if matches!(self.transaction.state, State::Open(_)) {
+            // The end of the transaction may bring back a role that sees more.
+            let catalog = self.snapshot();
+            self.commit_said().await.map_err(|error| catalog.redacted(error))
+        } else {
+            self.transaction.state = State::Idle;
+            Ok(())
+        };
         self.backend.advisory.freed().await;
         self.transaction.tables.left().await;
         committed
@@ -282,9 +287,6 @@ impl Session {
 
     /// Commits with what the transaction has to say to others.
     async fn commit_said(&mut self) -> SqlResult<()> {
-        if !matches!(self.transaction.state, State::Open(_)) {
-            return self.commit_open().await;
-        }
         let mut ready = self.check_deferred("COMMIT", true).await;
         if ready.is_ok() && self.has_temporary {
             ready = self.run_commit_actions().boxed().await;

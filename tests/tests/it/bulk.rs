@@ -90,3 +90,83 @@ async fn statistics_come_by_themselves_and_change_plans() {
     })
     .await;
 }
+
+/// Copies 12,000 rows into a new table `t`, and has `other` run a statement after the load has begun. Says whether the load was adopted in bulk.
+async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
+    rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
+    rows(client, before).await;
+    let mut sink = std::pin::pin!(client.copy_in("COPY t (id) FROM STDIN").await.unwrap());
+    sink.send(Bytes::from(String::from_iter((1..=12_000).map(|id| format!("{id}\n"))))).await.unwrap();
+    let progress = "SELECT relid::regclass, command, tuples_processed, bytes_processed FROM pg_stat_progress_copy";
+    shows(other, progress, "t|COPY FROM|12000|60894").await;
+    rows(other, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM witness").await;
+    rows(other, meanwhile).await;
+    let copied = sink.finish().await.map_err(|error| error.code().expect("an SQL error").code().to_owned());
+    let is_swapped = other.batch_execute("SELECT * FROM t WHERE id = 1").await.is_err();
+    rows(other, "ROLLBACK").await;
+    copied.map(|_| is_swapped)
+}
+
+async fn shows(client: &Client, query: &str, wanted: &str) {
+    tests::wait::until(query, tests::cluster::READY_LIMIT, || async {
+        let shown = rows(client, query).await;
+        anyhow::ensure!(shown == wanted, "{shown}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() {
+    let mut cluster = Cluster::launch_with(3, &[], true);
+    cluster.wait_ready().await;
+    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+    rows(&client, "CREATE TABLE witness (id int)").await;
+    for (before, meanwhile, outcome, count) in [
+        ("", "INSERT INTO t VALUES (0); COMMIT", Ok(false), "12001"),
+        ("", "INSERT INTO t VALUES (7); COMMIT", Err("23505".to_owned()), "1"),
+        ("", "SELECT * FROM t", Ok(false), "12000"),
+        ("INSERT INTO t VALUES (0); COMMIT; DELETE FROM t", "", Ok(false), "12000"),
+        ("ALTER TABLE t SPLIT AT VALUES (5000)", "", Ok(false), "12000"),
+        ("", "", Ok(true), "12000"),
+    ] {
+        assert_eq!(staged((&client, &other), before, meanwhile).await, outcome, "{before} / {meanwhile}");
+        assert_eq!(rows(&other, "SELECT count(*) FROM t").await, count, "{before} / {meanwhile}");
+    }
+    // The power fails while the next load is staged.
+    let mut open = std::pin::pin!(client.copy_in("COPY witness FROM STDIN").await.unwrap());
+    open.send(Bytes::from("1\n".repeat(12_000))).await.unwrap();
+    shows(&other, "SELECT tuples_processed FROM pg_stat_progress_copy", "12000").await;
+    cluster.cut_power(&[0, 1, 2]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[2].connect().await.unwrap();
+    assert_eq!(rows(&client, "SELECT count(*), (SELECT count(*) FROM witness) FROM t").await, "12000|0");
+    assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 11999)").await, "23505");
+}
+
+#[tokio::test]
+async fn sizes_and_the_progress_of_an_index_are_real() {
+    let cluster = Cluster::start_ready(1).await;
+    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, s text); CREATE VIEW v AS SELECT 1").await;
+    let empty =
+        "SELECT pg_total_relation_size('t'), pg_relation_size('v'), pg_table_size('t_pkey'), pg_table_size(7) IS NULL";
+    assert_eq!(rows(&client, empty).await, "0|0|0|t");
+    rows(&client, "ALTER TABLE t SPLIT AT VALUES (500)").await;
+    copy(&client, "t", 1..=1000).await.unwrap();
+    rows(&other, "BEGIN; UPDATE t SET n = 1 WHERE id = 1").await;
+    tokio::join!(rows(&client, "CREATE INDEX CONCURRENTLY i ON t (n)"), async {
+        shows(
+            &other,
+            "SELECT relid::regclass, command FROM pg_stat_progress_create_index",
+            "t|CREATE INDEX CONCURRENTLY",
+        )
+        .await;
+        rows(&other, "ROLLBACK").await;
+    });
+    let sizes = "SELECT pg_table_size('t') / 100000, pg_relation_size('i') = pg_indexes_size('t'), pg_indexes_size('t') > 20000, \
+        pg_total_relation_size('t') = pg_database_size('postgres'), (SELECT count(*) FROM pg_stat_progress_create_index)";
+    shows(&client, sizes, "2|t|t|t|0").await;
+    assert_eq!(refusal(&client, "SELECT pg_database_size('none')").await, "3D000");
+}

@@ -376,3 +376,13 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
     assert_eq!(next(&mut far_told).await, say("last"));
     assert!(near_told.try_recv().is_err());
 }
+
+#[tokio::test]
+async fn an_idle_session_ends_with_57p05() {
+    let cluster = Cluster::start_ready(1).await;
+    let (client, connection) = tokio_postgres::connect(&cluster.nodes()[0].connection(), NoTls).await.unwrap();
+    let both = async { tokio::join!(client.batch_execute("SET idle_session_timeout = '100ms'"), connection) };
+    let (set, ended) = tokio::time::timeout(Duration::from_secs(60), both).await.expect("the session ends");
+    set.unwrap();
+    assert_eq!(ended.unwrap_err().code(), Some(&SqlState::from_code("57P05")));
+}

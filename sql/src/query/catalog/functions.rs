@@ -46,7 +46,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_column_is_updatable", |names, a| Ok(Datum::Bool(names.table_of(&a[0]).is_some()))),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
-    ("pg_database_size", |_, _| Ok(Datum::Null)),
     ("pg_encoding_to_char", |_, a| Ok(Datum::text(if a[0].as_i64() == Some(UTF8_ENCODING) { "UTF8" } else { "" }))),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_get_constraintdef", |names, a| match number(&a[0]).and_then(pg::oids::object_of) {
@@ -93,8 +92,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
         }
         _ => shown(&names.0, Shown::View, a),
     }),
-    // Regions know their sizes, the catalog does not: unknown.
-    ("pg_indexes_size", |_, _| Ok(Datum::Null)),
     ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
     ("pg_is_other_temp_schema", |names, a| {
         let others = oids::temporary_schemas(&names.0).into_iter().filter(|schema| *schema != names.own_temporary());
@@ -110,14 +107,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_is_updatable", |names, a| {
         Ok(Datum::Int4(if names.table_of(&a[0]).is_some() { ALL_CHANGES } else { 0 }))
     }),
-    ("pg_relation_size", |_, _| Ok(Datum::Null)),
     // Nobody counts what they tell.
     ("pg_stat_get_*", |_, _| Ok(Datum::Null)),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
-    ("pg_table_size", |_, _| Ok(Datum::Null)),
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
-    ("pg_tablespace_size", |_, _| Ok(Datum::Null)),
-    ("pg_total_relation_size", |_, _| Ok(Datum::Null)),
     ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("shobj_description", |_, _| Ok(Datum::Null)),
 ];

@@ -41,6 +41,10 @@ pub enum View {
     PgLocks,
     /// `pg_stat_activity`
     PgStatActivity,
+    /// `pg_stat_progress_copy`
+    CopyProgress,
+    /// `pg_stat_progress_create_index`
+    IndexProgress,
 }
 
 use PgType::{Bool, Int8, Text};
@@ -57,6 +61,8 @@ impl View {
             (FLAREDB, "transactions") => View::Transactions,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
+            ("pg_catalog", "pg_stat_progress_copy") => View::CopyProgress,
+            ("pg_catalog", "pg_stat_progress_create_index") => View::IndexProgress,
             _ => return None,
         })
     }
@@ -125,7 +131,7 @@ impl View {
             ],
             View::Locks => locks::COLUMNS,
             View::Transactions => sessions::TRANSACTIONS,
-            View::PgLocks | View::PgStatActivity => &[],
+            View::PgLocks | View::PgStatActivity | View::CopyProgress | View::IndexProgress => &[],
         }
     }
 }

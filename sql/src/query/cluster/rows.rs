@@ -42,6 +42,8 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
     let mut rows = match view {
         View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
         View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
+        View::CopyProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_copy"),
+        View::IndexProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_create_index"),
         _ => SystemTable::new(view.columns()),
     };
     match view {
@@ -55,6 +57,11 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
         View::Stores => stores(&mut rows, pd).await?,
         View::Operators => operators(&mut rows, pd).await?,
+        View::CopyProgress | View::IndexProgress => {
+            for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
+                sessions::progress(&mut rows, catalog, session, view == View::IndexProgress);
+            }
+        }
         View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {
             let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
             let (mut sessions, mut uses) = (Vec::new(), Vec::new());

@@ -111,10 +111,41 @@ pub(super) fn activity(
             ("query", query(session)),
             ("backend_type", text("client backend")),
         ];
-        let sees = role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role));
         let hidden = [("query", text("<insufficient privilege>"))];
-        rows.push(&[&public[..], if sees { &private } else { &hidden }].concat());
+        rows.push(&[&public[..], if sees(catalog, session) { &private } else { &hidden }].concat());
     }
+}
+
+/// The user may see what a session does.
+fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
+    let role = catalog.roles().named(&session.user).map(|role| role.oid);
+    role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
+}
+
+/// A session's row of `pg_stat_progress_create_index`, or else of `pg_stat_progress_copy`. What is not counted is NULL.
+pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, of_index: bool) {
+    let Some(progress) = session.progress.as_ref().filter(|progress| (progress.index != 0) == of_index) else { return };
+    let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { oids::of(id) });
+    let mut row = vec![
+        ("pid", int4(session.pid as i32)),
+        ("datid", Datum::Oid(oids::database(session.database_id))),
+        ("datname", text(&session.database)),
+    ];
+    if sees(catalog, session) {
+        let phase = if progress.rows == 0 { "initializing" } else { "building index" };
+        row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
+        row.extend(match of_index {
+            true => {
+                [("index_relid", oid(progress.index)), ("phase", text(phase)), ("tuples_done", number(progress.rows))]
+            }
+            false => [
+                ("type", text("PIPE")),
+                ("bytes_processed", number(progress.bytes)),
+                ("tuples_processed", number(progress.rows)),
+            ],
+        });
+    }
+    rows.push(&row);
 }
 
 /// The rows of `flaredb.transactions`.

@@ -1,0 +1,42 @@
+//! Sizes of ranges, as the leaders of their regions tell them.
+
+use proto::{
+    KeyRange,
+    wire::{SizeRequest, kv_request::Body, kv_response},
+};
+
+use super::{
+    Client,
+    near::Source,
+    read::{unexpected, wrong_answer},
+};
+use crate::Error;
+
+impl Client {
+    /// Roughly the bytes that one replica of `range` takes, old versions and locks included. `range` is not empty.
+    pub async fn size(&self, mut range: KeyRange) -> Result<u64, Error> {
+        let mut total = 0;
+        loop {
+            let (part, bytes) = self.first_size(&range).await?;
+            total += bytes;
+            if part.end == range.end {
+                return Ok(total);
+            }
+            range.start = part.end;
+        }
+    }
+
+    /// Whether `range` lies in one region and holds no record: no version of any time, and no lock.
+    pub async fn is_blank(&self, range: &KeyRange) -> Result<bool, Error> {
+        let (part, bytes) = self.first_size(range).await?;
+        Ok(part == *range && bytes == 0)
+    }
+
+    /// The part of `range` in its first region, and the bytes of that part.
+    async fn first_size(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
+        let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
+        let (part, reply) = self.call_clipped(range, false, Source::Leader, self.deadline(), request).await?;
+        let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
+        size.error.map_or(Ok((part, size.bytes)), |error| Err(unexpected(error.into())))
+    }
+}

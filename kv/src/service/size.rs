@@ -1,0 +1,44 @@
+//! The size of a range on the leader's store.
+
+use proto::{
+    Cf, KeyRange,
+    wire::{RegionError, SizeRequest, SizeResponse, kv_response::Body},
+};
+use raftstore::engine::Snapshot;
+
+use super::{Call, read::reply};
+use crate::{Reply, mvcc::Fault};
+
+/// The engine's estimate counts whole blocks and no memtable. So a range that seems smaller than this is read, which takes milliseconds.
+const READ_BYTES: u64 = 4 << 20;
+
+impl Call<'_> {
+    pub(super) async fn size(&self, request: SizeRequest) -> Result<Reply, RegionError> {
+        let range: KeyRange = request.range.unwrap_or_default().into();
+        let snapshot = self.snapshot().await?;
+        if range.is_empty() || !snapshot.region.range.covers(&range) {
+            return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
+        }
+        Ok(reply(Body::Size(match self.bytes_of(&*snapshot.engine, &range) {
+            Ok(bytes) => SizeResponse { bytes, error: None },
+            Err(fault) => SizeResponse { bytes: 0, error: Some(fault.into()) },
+        })))
+    }
+
+    fn bytes_of(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, Fault> {
+        let estimate = self.inner.store.approximate_bytes(range)?;
+        if estimate >= READ_BYTES {
+            return Ok(estimate);
+        }
+        let mut bytes = 0;
+        for cf in [Cf::Data, Cf::Lock] {
+            let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
+            let mut stands = cursor.seek_to_first()?;
+            while stands && bytes < READ_BYTES {
+                bytes += (cursor.key().len() + cursor.value().len()) as u64;
+                stands = cursor.next()?;
+            }
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,112 @@
+//! Staging: a large COPY into a table that never had a row is loaded in bulk, under a new storage id.
+//!
+//! ```text
+//!   rows ──► new storage id ──► table still blank, and locked without a wait? ── yes ──► COMMIT swaps the descriptor
+//!                                                                             └─ no ───► the rows are inserted as usual
+//! ```
+//!
+//! The load holds only COPY's own ROW EXCLUSIVE lock, so other sessions read and write the table meanwhile.
+//! ACCESS EXCLUSIVE is held for the commit alone. That is why only a COPY outside of a transaction block is staged.
+
+use std::sync::Arc;
+
+use kv::ScanOptions;
+use proto::keyspace::{SQL_KEYSPACE, index_range};
+
+use super::{Session, run::guarded};
+use crate::{
+    catalog::{Table, garbage, store},
+    ddl::{Pending, foreign_key},
+    dml::{Certainty, Target},
+    error::{SqlResult, SqlState},
+    gateway::Gateway,
+    table_locks::{Ask, Mode},
+};
+
+/// From so many rows on, a bulk load saves more time than the change of the catalog costs.
+pub(super) const LEAST_ROWS: usize = 10_000;
+
+/// A table and its successor. Dropping this deletes the successor's rows, unless a transaction has taken them over.
+pub(super) struct Staged {
+    gateway: Arc<Gateway>,
+    table: Table,
+    pub successor: Table,
+    is_taken: bool,
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        if !self.is_taken {
+            self.gateway.collect(vec![self.successor.storage_id]);
+        }
+    }
+}
+
+/// The table's rows need no check against other rows, and no index of the table is being built.
+pub(super) fn suits(table: &Table) -> bool {
+    !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
+}
+
+impl Session {
+    /// Begins to stage rows for `table`. `None` unless the table is blank.
+    pub(super) async fn stage(&mut self, table: &Table) -> SqlResult<Option<Staged>> {
+        let gateway = Arc::clone(&self.gateway);
+        if !is_blank(&gateway, table).await? {
+            return Ok(None);
+        }
+        let mut successor = foreign_key::next(table);
+        successor.storage_id = store::allocate_ids(gateway.client(), 1).await?;
+        garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(successor.storage_id)).await?;
+        Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
+    }
+
+    /// Makes the staged rows part of the open transaction.
+    pub(super) async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
+        let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
+        // The first look spares a table in use the lock.
+        if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
+            let catalog = self.catalog.of(self.backend.database.id);
+            let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
+            if is_unchanged && is_blank(&gateway, &table).await? {
+                let mut pending = Pending::new(&catalog);
+                pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
+                self.open(false)?.pending = Some(Arc::new(pending));
+                self.schema_changes += 1;
+                staged.is_taken = true;
+                return Ok(());
+            }
+        }
+        let txn = self.txn().await?;
+        let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
+        guarded(self, async {
+            let reader = gateway.client().begin().await?;
+            let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
+            while let Some(page) = scan.next_page().await? {
+                let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value));
+                let rows = rows.collect::<SqlResult<Vec<_>>>()?;
+                to.insert(&txn, &rows, Certainty::Read).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
+        let ask = Ask { wait: false, ..self.ask("COPY FROM STDIN") };
+        match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
+            Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
+            locked => locked.map(|()| true),
+        }
+    }
+}
+
+/// A new storage id loses nothing: the table has no row, no history and no border of SPLIT AT.
+async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
+    let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
+    for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {
+        if !gateway.client().is_blank(&range).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
