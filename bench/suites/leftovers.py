@@ -22,7 +22,9 @@ FORSAKEN = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state L
 
 
 def connected(dsn):
-    return psycopg.connect(dsn, autocommit=True, options="-c lock_timeout=5s -c client_min_messages=error")
+    connection = psycopg.connect(dsn, autocommit=True)
+    connection.execute("SET lock_timeout = '5s'; SET client_min_messages = error")
+    return connection
 
 
 def found(dsn):

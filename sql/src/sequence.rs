@@ -7,9 +7,11 @@
 //! One reservation of a node is under way for each sequence; it takes what all that wait have asked for, or CACHE values if those are
 //! more. So sessions at the same time share a commit, and without CACHE a node keeps nothing back: values come in the order
 //! in which they are asked for, on all nodes, and setval holds at once. What CACHE keeps back is lost when the node stops.
+//!
+//! A statement that draws many values one by one reserves ahead, and gives the rest back at its end.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     fmt,
     num::NonZeroUsize,
     sync::{
@@ -30,6 +32,9 @@ use crate::{
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
 /// Values of one reservation at most: they are held in memory.
 const MAX_RESERVED: u64 = 100_000;
+
+/// A statement reserves ahead after so many calls, as many values as it has drawn, up to the end of this range.
+const AHEAD: std::ops::Range<u64> = 32..1024;
 
 /// Values of one sequence that this node has reserved.
 #[derive(Default)]
@@ -113,6 +118,15 @@ struct Seen {
     /// By the sequence's id.
     values: HashMap<u32, i64>,
     last: Option<i64>,
+    /// What the running statement has reserved ahead, by the sequence's id.
+    ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
+}
+
+impl Seen {
+    fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
+        let (known, values) = self.ahead.get_mut(&sequence.id)?;
+        ((known.value_id, &known.options) == (sequence.value_id, &sequence.options)).then_some(values)
+    }
 }
 
 impl fmt::Debug for Sequences {
@@ -129,13 +143,46 @@ impl Sequences {
 
     /// nextval, `count` times. 2200H at the limit, 42P01 when the sequence is gone.
     pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
-        let values = self.pools.take(sequence, count).await?;
+        let ahead =
+            self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
+        let mut values = ahead.unwrap_or_default();
+        values.extend(self.pools.take(sequence, count - values.len()).await?);
         if let Some(last) = values.last() {
             let mut seen = self.seen.lock();
             seen.values.insert(sequence.id, *last);
             seen.last = Some(*last);
         }
         Ok(values)
+    }
+
+    /// nextval in a statement that has called it `calls` times before. [`Sequences::give_back`] has to follow the statement.
+    pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
+        let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
+        if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
+        {
+            let block = store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end)).await?;
+            self.seen.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+        }
+        self.next(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+    }
+
+    /// Gives back what was reserved ahead. After a failure, or when the future is dropped, the values stay a gap.
+    pub fn give_back(&self) -> impl Future<Output = ()> {
+        let ahead = std::mem::take(&mut self.seen.lock().ahead);
+        async move {
+            for (sequence, values) in ahead.into_values() {
+                let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
+                let Some((used, reserved)) = used.zip(values.back().copied()) else { continue };
+                if let Err(error) = store::give_back(&self.pools.client, &sequence, used, reserved).await {
+                    tracing::debug!(sequence = sequence.name, %error, "values were not given back");
+                }
+            }
+        }
+    }
+
+    /// A statement begins: it must not use what an interrupted one has reserved.
+    pub fn forget_ahead(&self) {
+        self.seen.lock().ahead.clear();
     }
 
     /// currval; 55000 before the session's first nextval.
@@ -153,6 +200,7 @@ impl Sequences {
     /// setval; 22003 for a value beyond the sequence's limits.
     pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
         sequence.check(value)?;
+        self.seen.lock().ahead.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;
         if called {
             self.seen.lock().values.insert(sequence.id, value);

@@ -12,6 +12,8 @@ SELECT max(n) FROM (SELECT g % 3 AS k, row_number() OVER (PARTITION BY g % 3) AS
 SELECT n FROM (SELECT a, rank() OVER (ORDER BY a) AS n FROM folded) AS q ORDER BY n;
 SELECT a IS NULL, coalesce(a, -1), count(*) FROM folded, generate_series(1, 10000) GROUP BY ROLLUP (a) ORDER BY 2;
 SELECT k + 1, count(*) FROM (SELECT 1 AS k FROM folded) AS q GROUP BY ROLLUP (k) ORDER BY 1;
+SELECT (id, ROW(nullif(a, a), nullif(b, b))) IS NOT NULL FROM folded WHERE id < 2;
+SELECT id FROM folded WHERE NOT 'Ä' || id ILIKE 'ä1' AND NOT 'Ä' || id ~* 'ä2';
 DROP TABLE folded;
 -- Letters beyond ASCII, without case.
-SELECT 'ÄRGER' ~* '^är\D', 'ärger' !~* 'Ä', 'Ä' ILIKE ANY (ARRAY['x', 'ä']), 'Ä'::name ILIKE 'ä', 'Ä' ~* ALL (ARRAY['ä']);
+SELECT 'ÄRGER' ~* '^är\D', 'ärger' !~* 'Ä', 'Ä' ILIKE ANY (ARRAY['x', 'ä']), 'Ä'::name ILIKE 'ä', 'ä' NOT ILIKE ALL (ARRAY['Ä']);

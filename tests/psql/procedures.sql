@@ -72,5 +72,25 @@ select staged();
 select staged();
 create table lasting (n int) on commit drop;
 
+-- RETURN bodies, with the caller's privileges.
+create table drawn (id serial, n int, twice int generated always as (n * 2) stored);
+create function plus(return int) returns bigint language sql return return + (select count(*) from drawn);
+select plus(1);
+create role returner;
+grant usage on schema called to returner;
+set role returner;
+do $$ begin perform plus(1); exception when insufficient_privilege then raise notice '%', sqlerrm; end $$;
+reset role;
+revoke usage on schema called from returner;
+drop role returner;
+-- Values that a statement has reserved ahead leave no gap.
+insert into drawn (n) select unnest(array_fill(1, array[100]));
+select max(id), count(distinct id), currval('drawn_id_seq'), (select last_value from drawn_id_seq) from drawn;
+do $$ begin for i in 1..40 loop perform nextval('drawn_id_seq'); end loop; perform setval('drawn_id_seq', 500); insert into drawn (n) values (2); end $$;
+select max(id), nextval('drawn_id_seq') from drawn;
+alter sequence drawn_id_seq maxvalue 540;
+do $$ begin for i in 1..38 loop perform nextval('drawn_id_seq'); end loop; end $$;
+select last_value from drawn_id_seq;
+
 set client_min_messages = warning;
 drop schema called cascade;

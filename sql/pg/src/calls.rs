@@ -9,7 +9,11 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_exec::Plan;
 use rupg_pgcatalog::builtin;
 use rupg_plpgsql::{Cache, Fetched, Spi};
-use rupg_sql::nodes::{CURSOR_OPT_NO_SCROLL, FetchDirection, Node};
+use rupg_sql::{
+    Lexer,
+    nodes::{CURSOR_OPT_NO_SCROLL, FetchDirection, Node},
+    token,
+};
 use rupg_types::{
     Record, Value,
     oid::{RECORD, VOID},
@@ -242,6 +246,33 @@ impl Calls<'_, '_> {
     }
 }
 
+/// The statements of a function in SQL. `RETURN x` becomes `SELECT x`, because only a statement lists the privileges that it needs.
+fn script(here: &Here<'_>, function: u32) -> Result<rupg_analyze::Script> {
+    if let Some(script) = rupg_analyze::function_script(here, function)? {
+        return Ok(script);
+    }
+    let mut names = crate::Names::clone(here.shared_names()?);
+    names.catalog_mut().alter_function(function, |known| {
+        if let Some(body) = &mut known.body
+            && let Some(text) = with_atomic_body(&body.text)
+        {
+            body.text = text;
+        }
+    })?;
+    let script = rupg_analyze::function_script(&Here::naming(here.facts, &names), function)?;
+    script.ok_or_else(|| Error::internal("a function in SQL without statements"))
+}
+
+/// A CREATE FUNCTION with BEGIN ATOMIC in the place of RETURN. That word may also be a name, so the parser decides.
+fn with_atomic_body(text: &str) -> Option<String> {
+    let mut lexer = Lexer::new(text);
+    let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));
+    let words = tokens.filter(|word| word.kind == token::RETURN);
+    let mut texts =
+        words.map(|word| format!("{} BEGIN ATOMIC SELECT {}\n; END", &text[..word.start], &text[word.end..]));
+    texts.find(|text| parse(text).is_ok())
+}
+
 /// Runs a function in SQL, statement by statement: the types of the last one's columns, and its rows.
 pub(crate) fn run_sql(
     calls: &Calls<'_, '_>,
@@ -249,8 +280,11 @@ pub(crate) fn run_sql(
     types: &[u32],
     arguments: &[Value],
 ) -> Result<(Vec<u32>, Rows)> {
-    let script = rupg_analyze::function_script(calls.here.now(), function)?;
-    let script = script.ok_or_else(|| Error::internal("a function in SQL without statements"))?;
+    let running = calls.here.calls();
+    let key = (function, running.changes.get());
+    let known = running.scripts.borrow().get(&key).cloned();
+    let script = known.map_or_else(|| script(calls.here.now(), function).map(Rc::new), Ok)?;
+    running.scripts.borrow_mut().insert(key, Rc::clone(&script));
     let mut last = (Vec::new(), Vec::new());
     for at in 0..script.statements.len() {
         let context = |error: Error| {
@@ -261,7 +295,6 @@ pub(crate) fn run_sql(
             calls.utility(node, text, &mut Vec::new()).map_err(context)?;
             continue;
         }
-        let running = calls.here.calls();
         let key = (function, types.to_vec(), at, running.changes.get());
         let known = running.queries.borrow().get(&key).cloned();
         let query = match known {

@@ -106,7 +106,9 @@ pub(crate) struct Running {
     pub cache: rupg_plpgsql::Cache,
     /// How often they have changed what names mean.
     pub changes: Cell<u64>,
-    /// Statements of functions in SQL.
+    /// Bodies of functions in SQL, by oid and `changes`.
+    pub scripts: RefCell<HashMap<(u32, u64), Rc<rupg_analyze::Script>>>,
+    /// Their analysed statements.
     pub queries: RefCell<HashMap<QueryKey, Rc<Query>>>,
     /// The search path of the function that runs, where no session keeps it.
     path: RefCell<Option<Vec<String>>>,

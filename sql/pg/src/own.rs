@@ -6,12 +6,12 @@
 
 use std::sync::Once;
 
-use rupg_analyze::{Env, ExprKind, Query};
+use rupg_analyze::{CastForm, Env, Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
-use rupg_types::Value;
+use rupg_types::{Value, oid::TEXT};
 
 use crate::{
     Host, Names, SqlState, extensions, fifteen, interrupt,
@@ -77,7 +77,7 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (3624, Run::Fifteen(fifteen::check_weight)),
     (3082, Run::Set(|_| extensions::available())),
     (UNNEST, Run::Set(elements)),
-    (870, Run::Text(str::to_lowercase)),
+    (LOWER, Run::Text(str::to_lowercase)),
     (871, Run::Text(|text| text.chars().map(upper).collect())),
     (872, Run::Text(capitalized)),
     (
@@ -103,8 +103,12 @@ const FUNCTIONS: &[(u32, Run)] = &[
 /// The engine holds a large value so many times before it can be interrupted.
 const COPIES: f64 = 3.0;
 
-/// ILIKE and `~*` with their negations, for text, name and character.
-const CASELESS: [u32; 12] = [1633, 1634, 1635, 1636, 1660, 1661, 1238, 1239, 1240, 1241, 1656, 1657];
+/// ILIKE and `~*` with their negations, for text and character. The type `name` has the collation C.
+const CASELESS: [u32; 8] = [1633, 1634, 1660, 1661, 1238, 1239, 1656, 1657];
+/// ILIKE and NOT ILIKE of text.
+const ILIKE: [u32; 2] = [1633, 1634];
+/// `lower(text)`.
+const LOWER: u32 = 870;
 
 /// What runs in place of PostgreSQL's function with this oid.
 fn replacement(function: u32) -> Option<Run> {
@@ -213,7 +217,10 @@ pub(crate) fn put_in(query: &mut Query) {
                 // The engine does not tell a handed out function that VARIADIC was said.
                 ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
                 ExprKind::Func(call) => &mut call.oid,
-                ExprKind::ScalarArrayOp { func, .. } => func,
+                ExprKind::ScalarArrayOp { func, args, .. } if ILIKE.contains(func) => {
+                    lower_operands(args);
+                    return false;
+                }
                 _ => return false,
             };
             if is_replaced(*function) {
@@ -235,6 +242,18 @@ pub(crate) fn put_in(query: &mut Query) {
             });
         });
     });
+}
+
+/// For ILIKE ANY and ALL, where the engine calls only its own functions.
+fn lower_operands(operands: &mut [Expr]) {
+    let [text, patterns] = operands else { return };
+    let lower = |text| {
+        let call = Func { oid: LOWER + OFFSET, args: vec![text], form: FuncForm::Call, variadic: false, retset: false };
+        Expr::new(ExprKind::Func(call), TEXT)
+    };
+    *text = lower(text.clone());
+    let element = Box::new(lower(Expr::new(ExprKind::CaseTest, TEXT)));
+    patterns.kind = ExprKind::ArrayCoerce { arg: Box::new(patterns.clone()), element, form: CastForm::Implicit };
 }
 
 /// The function is one of them.

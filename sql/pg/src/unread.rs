@@ -29,13 +29,22 @@ fn keep_sets(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, depth| {
         if let ExprKind::SubLink(link) = &mut expr.kind
             && link.kind == SubLinkKind::Exists
-            && !link.query.grouping_sets.is_empty()
+            && (!link.query.grouping_sets.is_empty()
+                || link.query.targets.iter().any(|target| has_inner_aggregate(&target.expr)))
         {
             let always = || Expr { kind: ExprKind::Const(Value::Bool(true)), ty: BOOL, typmod: -1, location: None };
             link.query.having.get_or_insert_with(always);
         }
         depth > 0
     });
+}
+
+/// A subquery of the expression holds an aggregate of the expression's own query. The engine overlooks that one in EXISTS.
+fn has_inner_aggregate(expr: &Expr) -> bool {
+    let mut is_one = |expr: &Expr, depth| {
+        matches!(&expr.kind, ExprKind::Agg(call) if depth > 0 && call.levels_up == depth).then_some(())
+    };
+    expr.find(0, &mut is_one).is_some()
 }
 
 /// The statement has a query of WITH whose columns are all computed, read or not.

@@ -451,6 +451,17 @@ pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlRe
     Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
 }
 
+/// Takes back the values behind `used`, unless the sequence has moved on from `reserved`.
+pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    let is_same = newest(&txn, sequence).await?.version == sequence.version;
+    if is_same && sequence_value(&txn, sequence).await? == (Value { last: reserved, called: true }) {
+        put_value(&txn, sequence, Value { last: used, called: true })?;
+        commit(&txn).await?;
+    }
+    Ok(())
+}
+
 /// Says where a sequence stands.
 pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {

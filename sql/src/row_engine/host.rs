@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use futures::future::BoxFuture;
@@ -28,6 +28,8 @@ pub struct SessionHost {
     pub catalog: Mutex<Arc<CatalogSnapshot>>,
     /// What it draws from.
     pub sequences: Arc<Sequences>,
+    /// How often the run has called nextval.
+    pub draws: AtomicU64,
     /// Whom notices are for.
     pub backend: Arc<Backend>,
     /// Where what waits is waited for.
@@ -201,10 +203,9 @@ impl pg::Host for SessionHost {
         self.wait(Ask::LeaveFunction)
     }
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
-        let drawn = self
-            .runtime
-            .block_on(self.sequences.next(&self.sequence(schema, sequence, SequenceUse::Next(&self.written))?, 1));
-        drawn.map_err(outside)?.pop().ok_or_else(|| pg::Error::internal("nothing was drawn"))
+        let sequence = self.sequence(schema, sequence, SequenceUse::Next(&self.written))?;
+        let calls = self.draws.fetch_add(1, Ordering::Relaxed);
+        self.runtime.block_on(self.sequences.next_of_many(&sequence, calls)).map_err(outside)
     }
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
         let value = match sequence {

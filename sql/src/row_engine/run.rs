@@ -190,6 +190,7 @@ impl<'s> Run<'s> {
             written: plan.changes().map(|change| change.table.id).collect(),
             catalog: Mutex::new(Arc::clone(&plan.catalog)),
             sequences: Arc::clone(work.sequences),
+            draws: 0.into(),
             backend: Arc::clone(backend),
             runtime: tokio::runtime::Handle::current(),
             stopped: Arc::clone(&stopped),

@@ -12,6 +12,7 @@ use std::{
 
 use arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast::Statement;
+use futures::FutureExt;
 use kv::Txn;
 use pg::{WriteKind, authority::Authority};
 
@@ -101,6 +102,7 @@ impl Session {
     pub(super) fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         self.backend.runs(sql, self.gateway.now_us());
         self.backend.cancel.reset();
+        self.backend.sequences.forget_ahead();
         self.transaction.procedure_catalog = None;
         self.deadline =
             self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
@@ -406,7 +408,8 @@ impl Session {
                 let running = Box::pin(self.run_rows(plan, &statement.large, &mut work, single, shape)).await;
                 // The functions of a cancelled statement never leave their frames.
                 self.leave_frames(depth);
-                running?
+                let given_back = guarded(self, Box::pin(backend.sequences.give_back().map(Ok))).await;
+                running.and_then(|running| given_back.map(|()| running))?
             }
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };

@@ -140,7 +140,8 @@ fn sorted(rows: &[Vec<Option<String>>], ordered: bool) -> Vec<Vec<Option<String>
         // Numbers by their value: 0.1 and 0.10 stand at the same place, whatever is beside them.
         let cells = |(a, b): (&Option<String>, &Option<String>)| match (number(a), number(b)) {
             (Some(x), Some(y)) => x.total_cmp(&y),
-            _ => a.cmp(b),
+            (None, None) => a.cmp(b),
+            (x, y) => x.is_some().cmp(&y.is_some()),
         };
         rows.sort_by(|a, b| a.iter().zip(b).map(cells).find(|order| order.is_ne()).unwrap_or_else(|| a.cmp(b)));
     }

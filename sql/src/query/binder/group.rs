@@ -120,7 +120,7 @@ impl Binder<'_> {
                 calls.extend([sum.alias(&name), count.alias(&counted)]);
                 let digits = fixed(COUNT_DIGITS, 0);
                 let operands = vec![
-                    Held { expr: column(&name), form },
+                    Held { expr: cast(column(&name), data_type(form)), form },
                     Held { expr: cast(column(&counted), data_type(digits)), form: digits },
                 ];
                 self.quotient(operands)?
@@ -206,7 +206,6 @@ fn native(
             (Some((sum, form)), _) if form.pg_type != PgType::Float8 => {
                 let form_of_sum = if form.pg_type == PgType::Int8 { fixed(COUNT_DIGITS, 0) } else { form };
                 let total = call(sum_udaf(), sum);
-                let total = if form == form_of_sum { total } else { return Ok(None) };
                 Made::Average { sum: total, form: form_of_sum, count: call(count_udaf(), argument.expr) }
             }
             (Some((value, _)), _) => Made::Call(call(avg_udaf(), value), gives),

@@ -43,7 +43,7 @@ use datafusion::{
 use futures::{StreamExt, stream};
 use pg::{
     Computation,
-    tree::{self, FromItem, Query},
+    tree::{self, Expr, ExprKind, FromItem, Query},
 };
 
 use super::{
@@ -91,6 +91,11 @@ impl Binder<'_> {
         if asks || volatile == tree::Volatility::Volatile {
             return Err(refused("such a function"));
         }
+        // A subquery comes as a column of the input rows. A group may have no such row, or other keys than that row.
+        let has_totals = query.grouped && (query.group.is_empty() || !query.grouping_sets.is_empty());
+        if has_totals && rest.exprs().into_iter().any(has_subquery_over_groups) {
+            return Err(refused("a subquery beside such aggregates"));
+        }
         let mut leaves = Leaves { binder: self, found: Vec::new() };
         for expr in rest.exprs_mut() {
             leaves.take(expr)?;
@@ -115,6 +120,14 @@ impl Binder<'_> {
             schema: Arc::new(schema),
         };
         Ok(Bound { plan: LogicalPlan::Extension(Extension { node: Arc::new(node) }), columns })
+    }
+}
+
+fn has_subquery_over_groups(expr: &Expr) -> bool {
+    match expr.kind {
+        ExprKind::SubLink(_) => true,
+        ExprKind::Agg(_) => false,
+        _ => expr.children().into_iter().any(has_subquery_over_groups),
     }
 }
 
