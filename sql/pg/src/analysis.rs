@@ -17,7 +17,7 @@ use crate::{
     parsed::{Parsed, not_yet},
     privileges, row_security,
     statement::Statement,
-    system, unread,
+    system, tree, unread,
     walk::{each_query, visit},
 };
 
@@ -180,6 +180,9 @@ impl Statement {
                 Err(not_yet("MERGE into a table with partitions, or from which others inherit,"))
             }
             Some(write) if write.merge.is_some() && write.instead => Err(not_yet("MERGE into a view")),
+            Some(write) if write.returning.iter().any(|returning| tree::reads_system_column(returning, tree::XMIN)) => {
+                Err(not_yet("the system column xmin"))
+            }
             _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
             _ => nested_aggregate(query).map_or(Ok(()), Err),
         }

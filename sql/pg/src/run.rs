@@ -15,7 +15,7 @@ use crate::{
     scans::{Scan, Source},
     statement::{Merged, RowCheck, Rows, Statement, Tables, Written, action},
     system,
-    tree::{Gate, Query, Target},
+    tree::{ExprKind, Gate, Query, Target, XMAX, is_system_column, reads_system_column},
     walk::{clauses, row_checks},
 };
 
@@ -137,7 +137,33 @@ impl Statement {
             }
             row
         };
-        self.plan(run, &here)?.returning(rows.into_iter().map(whole).collect(), &run.parameters, &here)
+        let plan = self.plan(run, &here)?;
+        let Some(of_old) = self.with_xmax() else {
+            return plan.returning(rows.into_iter().map(whole).collect(), &run.parameters, &here);
+        };
+        let of_old = rupg_exec::prepare(of_old, &here)?.unchecked().with_written(run.written.clone());
+        let mut returned = Vec::new();
+        for (row, written) in rows {
+            let plan = if written.old.is_some() { &of_old } else { &plan };
+            returned.extend(plan.returning(vec![whole((row, written))], &run.parameters, &here)?);
+        }
+        Ok(returned)
+    }
+
+    /// The statement for a row that was deleted, or updated after a conflict. `RETURNING xmax = 0` tells such a row from a new one.
+    /// `None` when RETURNING does not ask.
+    fn with_xmax(&self) -> Option<Query> {
+        let write = self.query.write.as_ref().filter(|write| write.kind != WriteKind::Update)?;
+        let mut query = reads_system_column(write.returning.as_deref()?, XMAX).then(|| self.query.clone())?;
+        query.write.as_mut()?.returning.as_mut()?.each_expr_mut(0, &mut |expr, depth| {
+            expr.each_mut(depth, &mut |expr, depth| {
+                if is_system_column(expr, depth, XMAX) {
+                    expr.kind = ExprKind::Const(Value::Oid(1));
+                }
+                false
+            });
+        });
+        Some(query)
     }
 
     /// 44000 for a new row that the view would not show.

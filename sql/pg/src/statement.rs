@@ -99,6 +99,10 @@ pub struct Written {
 }
 
 impl Written {
+    /// The same for a row of INSERT … ON CONFLICT. An updated row has no place among the given rows, so 0 stands for it.
+    pub fn after_conflict(self, is_new: bool) -> Self {
+        Written { old: (!is_new).then_some(0), ..self }
+    }
     /// The same with another new row.
     pub fn with(self, new: Vec<Value>) -> Self {
         Written { new, ..self }

@@ -259,6 +259,20 @@ pub(crate) fn is_closed(expr: &Expr) -> bool {
     !open && expr.children().into_iter().all(is_closed)
 }
 
+/// `pg_attribute.attnum` of two system columns.
+pub(crate) const XMIN: i16 = -2;
+pub(crate) const XMAX: i16 = -4;
+
+/// The expression is this column of the first relation of the query `depth` levels up.
+pub(crate) fn is_system_column(expr: &Expr, depth: usize, attnum: i16) -> bool {
+    matches!(expr.kind, ExprKind::Var(var) if var == Var { relation: 0, attnum, levels_up: depth })
+}
+
+pub(crate) fn reads_system_column(query: &Query, attnum: i16) -> bool {
+    let mut is_it = |expr: &Expr, depth| is_system_column(expr, depth, attnum).then_some(());
+    query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_it).is_some())
+}
+
 /// The expression holds a subquery.
 pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()

@@ -111,7 +111,10 @@ impl RowPlan {
     pub fn new(sql: &str, catalog: &Arc<CatalogSnapshot>, declared: &[PgType], facts: &pg::Facts) -> SqlResult<Self> {
         let mut parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
         let (Some(parsed), true) = (parsed.pop(), parsed.is_empty()) else { return Err(refused()) };
-        let names = kept_names::of(sql, catalog)?;
+        // A client may declare a parameter with a type that the text does not name.
+        let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
+        let spoken = types.fold(sql.to_owned(), |text, known| text + " " + &quoted(&known.name));
+        let names = kept_names::of(&spoken, catalog)?;
         match parsed.kind() {
             Kind::Code => return Self::of_code((&parsed, sql), names, catalog, facts),
             Kind::Rows => {}

@@ -1,6 +1,9 @@
 //! INSERT, UPDATE, DELETE and MERGE: the engine says what rows become, [`Target`] writes them.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use kv::RowLockMode;
@@ -15,6 +18,7 @@ use super::{
     triggers::{Triggers, Untouched},
 };
 use crate::{
+    catalog::Table,
     dml::{
         Pair, Target,
         conflict::{self, Arbiters},
@@ -199,23 +203,52 @@ pub(super) async fn insert(
     }
     if let Some((by, updates)) = &change.conflict {
         let rows = upsert((run, triggers), (by, *updates), target, tables, (work, rows)).await?;
-        // RETURNING knows nothing of a row but its columns.
+        // RETURNING knows nothing of a row but its columns, and whether it is new.
         let blank = written.into_iter().next();
-        return Ok(rows.into_iter().filter_map(|row| Some((row, blank.clone()?))).collect());
+        return Ok(rows
+            .into_iter()
+            .filter_map(|(row, is_new)| Some((row, blank.clone()?.after_conflict(is_new))))
+            .collect());
     }
     work.settle(&target.table, || Pair::inserted(&rows)).await?;
     triggers.after_rows(&rows)?;
     Ok(rows.into_iter().zip(written).collect())
 }
 
-/// INSERT … ON CONFLICT.
+/// What DO UPDATE makes of rows of `table`. A partition may have its columns in another order than the table that the statement names.
+async fn on_conflict(
+    run: &Run<'_>,
+    table: &Table,
+    tables: &Tables,
+    pairs: Vec<(Vec<Value>, Vec<Value>)>,
+) -> SqlResult<Vec<Option<Vec<Value>>>> {
+    let (values, table) = (Arc::clone(&tables.values), Arc::clone(table));
+    run.on_thread(move |part, run| {
+        let named = part.change.as_ref().map_or(&table, |change| &change.table);
+        let places = |from: &Table, to: &Table| {
+            Vec::from_iter(
+                to.visible().filter_map(|(_, column)| from.visible().position(|(_, known)| known.name == column.name)),
+            )
+        };
+        let (as_named, as_own) = (places(&table, named), places(named, &table));
+        let ordered = |mut row: Vec<Value>, places: &[usize]| {
+            Vec::from_iter(places.iter().map(|at| std::mem::replace(&mut row[*at], Value::Null)))
+        };
+        let pairs = pairs.into_iter().map(|(old, excluded)| (ordered(old, &as_named), ordered(excluded, &as_named)));
+        let updated = part.statement.run_conflicts(run, &values, pairs.collect())?;
+        Ok(updated.into_iter().map(|row| row.map(|row| ordered(row, &as_own))).collect())
+    })
+    .await
+}
+
+/// INSERT … ON CONFLICT: the written rows, and whether each is new.
 async fn upsert(
     (run, triggers): (&Run<'_>, &Triggers<'_, '_>),
     (by, updates): (&Arbiters, bool),
     target: &Target,
     tables: &Tables,
     (work, rows): (&Work<'_>, Vec<Vec<Datum>>),
-) -> SqlResult<Vec<Vec<Datum>>> {
+) -> SqlResult<Vec<(Vec<Datum>, bool)>> {
     let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
     let met = conflict::meet(target, by, updates, txn, rows, certainty).await?;
     run.check_rows(RowCheck::BeforeUpdate, (&target.table, tables), met.pairs().iter().map(|pair| &pair.old).collect())
@@ -223,8 +256,7 @@ async fn upsert(
     let visible = |row: &[Datum]| read::visible(&target.table, row);
     let pairs = met.pairs().iter().map(|pair| Ok((visible(&pair.old)?, visible(&pair.excluded)?)));
     let pairs = pairs.collect::<SqlResult<Vec<_>>>()?;
-    let values = Arc::clone(&tables.values);
-    let updated = run.on_thread(move |part, run| part.statement.run_conflicts(run, &values, pairs)).await?;
+    let updated = on_conflict(run, &target.table, tables, pairs).await?;
     let mut changed = Vec::with_capacity(updated.len());
     let old = met.pairs().iter().map(|pair| visible(&pair.old)).collect::<SqlResult<Vec<_>>>()?;
     let of_update = triggers.of_update();
@@ -250,7 +282,8 @@ async fn upsert(
     settle(run, target, work, || pairs.unwrap_or_default()).await?;
     of_update.after(|| Ok(after))?;
     triggers.after_rows(&fresh)?;
-    Ok(rows)
+    let fresh = fresh.iter().map(|row| target.codec.key(row)).collect::<SqlResult<HashSet<Bytes>>>()?;
+    rows.into_iter().map(|row| target.codec.key(&row).map(|key| (row, fresh.contains(&key)))).collect()
 }
 
 pub(super) fn put(target: &Target, new: &[Value], row: &mut [Datum]) -> SqlResult<()> {

@@ -15,9 +15,11 @@ async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report
 /// A short run; `./dev diff` takes other seeds, and counts it as a failure, too, when a statement ends in an error that it should not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_touch_the_same_rows() {
-    let report = compare(3..5, 1_500, Subject::FlareDb).await;
-    let wrong = report.wrong_rows();
-    assert!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), report.summary());
+    for subject in [Subject::FlareDb, Subject::Columns] {
+        let report = compare(3..5, 1_500, subject).await;
+        let wrong = report.wrong_rows();
+        assert!(wrong.is_empty(), "{subject:?}: {}\n{}", wrong.join("\n"), report.summary());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

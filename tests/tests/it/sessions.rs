@@ -386,3 +386,13 @@ async fn an_idle_session_ends_with_57p05() {
     set.unwrap();
     assert_eq!(ended.unwrap_err().code(), Some(&SqlState::from_code("57P05")));
 }
+
+#[tokio::test]
+async fn a_parameter_may_have_a_type_that_its_statement_does_not_name() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    client.batch_execute(r#"CREATE TYPE "a Pair" AS (x int, y text)"#).await.unwrap();
+    let named = client.prepare(r#"SELECT $1::"a Pair""#).await.unwrap();
+    let declared = client.prepare_typed("SELECT ($1).y", named.params()).await.unwrap();
+    assert_eq!(declared.columns()[0].type_().name(), "text");
+}
