@@ -11,7 +11,7 @@ use crate::{
     extensions::base_type,
     fifteen, fold,
     here::Here,
-    json_subscripts, lists,
+    json_rows, json_subscripts, lists,
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
@@ -155,6 +155,7 @@ impl Statement {
         base_type::retype(&mut query, names.catalog(), declared);
         base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut |query| check_elements(query, names));
+        json_rows::put_in(&mut query);
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);

@@ -47,7 +47,7 @@ struct Field {
 
 /// Writes the columns of column definition lists into the calls.
 pub(crate) fn put_in(query: &mut Query) {
-    query.relations.iter_mut().for_each(define_columns);
+    crate::walk::each_relation(query, &mut define_columns);
 }
 
 fn define_columns(relation: &mut Relation) {

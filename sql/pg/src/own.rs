@@ -206,7 +206,6 @@ pub(crate) fn register() {
 
 /// Has a query call them.
 pub(crate) fn put_in(query: &mut Query) {
-    json_rows::put_in(query);
     query.each_expr_mut(0, &mut |expr, _| {
         fifteen::mend_regressions(expr);
         expr.each_mut(0, &mut |expr, _| {

@@ -23,6 +23,10 @@ impl Statement {
         // What hangs on the session alone is the same for all rows.
         query.each_expr_mut(0, &mut |expr, _| {
             expr.each_mut(0, &mut |expr, _| {
+                // In FROM only the call itself has the columns of its definition list.
+                if matches!(expr.kind, ExprKind::Func(_)) && expr.ty == rupg_types::oid::RECORD {
+                    return false;
+                }
                 // The comparisons of a row's fields are no values by themselves.
                 if matches!(expr.kind, ExprKind::RowCompare(_)) && !is_closed(expr) {
                     return true;

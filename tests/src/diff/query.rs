@@ -153,7 +153,7 @@ impl Maker<'_> {
         let own = source.scope(&Scope::new());
         let count = self.below(3);
         let comparable: Scope = own.iter().filter(|name| name.kind.has_order()).cloned().collect();
-        let keys: Vec<Name> = (0..count).map(|_| self.pick(&comparable)).collect();
+        let keys: Vec<Name> = (0..count).filter(|_| !comparable.is_empty()).map(|_| self.pick(&comparable)).collect();
         let mut names = keys.clone();
         for _ in 0..4 {
             names.push(self.aggregate(&own, depth));

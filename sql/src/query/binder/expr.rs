@@ -82,7 +82,10 @@ impl Binder<'_> {
             ExprKind::Var(var) => Some(self.column(*var)?),
             ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
             ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
-            ExprKind::Relabel(inner, _) => {
+            // An integer and an oid have the same bits, in columns of different types.
+            ExprKind::Relabel(inner, _)
+                if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
+            {
                 let inner = self.scalar(inner)?;
                 Some(inner.in_form(relabelled(inner.form, form_of(expr.ty)?)))
             }

@@ -226,7 +226,7 @@ impl Binder<'_> {
 }
 
 /// No condition from above is tested inside of `plan`: DataFusion moves none below a limit. No table reaches this limit.
-fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+pub(super) fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
     plan.limit(0, Some(1 << 60)).map_err(planned)
 }
 

@@ -37,6 +37,8 @@ pub(super) enum Work {
     Computed(Arc<Computation>, String),
     /// An extension computes a number from the stored bytes of two values.
     Distance(pg::extensions::Distance),
+    /// The same column, which the optimizer does not recognise.
+    Same,
     /// The same value in another form.
     Held,
     /// Bytes that compare as the value does.
@@ -146,6 +148,7 @@ impl PgFunction {
                 let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
                 Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
             }
+            Work::Same => Ok(Arc::clone(&arguments[0])),
             Work::Held => {
                 let mut builder = ColumnBuilder::stored(self.form, rows);
                 for row in 0..rows {

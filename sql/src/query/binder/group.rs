@@ -49,7 +49,7 @@ impl Binder<'_> {
             let value = self.scalar(expr)?;
             let name = self.name_for(&value.expr);
             if value.is_its_key() {
-                keys.push(value.expr.alias(&name));
+                keys.push(group_key(&value, &plan).alias(&name));
             } else {
                 let key = self.name("key");
                 keys.push(value.key()?.alias(key));
@@ -152,7 +152,7 @@ impl Binder<'_> {
             && aggregate.direct.is_empty()
             && !aggregate.variadic
             && aggregate.args.len() <= 1;
-        let name = tree::function(aggregate.oid).map_or("", |known| known.name);
+        let name = tree::function(aggregate.oid).filter(|known| !known.asks).map_or("", |known| known.name);
         if !plain || (!aggregate.distinct.is_empty() && name != "count") {
             return Ok(None);
         }
@@ -171,6 +171,17 @@ impl Binder<'_> {
             ))
         };
         native(name, argument, form_of(oid)?, distinct, &call)
+    }
+}
+
+/// A value that groups the rows of `input`.
+///
+/// DataFusion takes a unique column of one side of a join to determine all keys, and then drops keys of sorts and groups above.
+/// A function hides the column (`findings/datafusion_group_order.sh`).
+pub(super) fn group_key(value: &Held, input: &LogicalPlanBuilder) -> Df {
+    match input.schema().functional_dependencies().is_empty() {
+        true => value.expr.clone(),
+        false => function::call("same", Work::Same, vec![value.clone()], value.form),
     }
 }
 

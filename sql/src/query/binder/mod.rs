@@ -342,8 +342,10 @@ impl<'a> Binder<'a> {
                 None => return self.by_rows(query, plan),
             };
         }
+        // The hidden keys of groups and windows, which come last, must not count for DISTINCT.
+        let width = query.targets.iter().take_while(|target| query.distinct.is_empty() || !target.junk).count();
         let mut targets =
-            query.targets.iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
+            query.targets[..width].iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
         let mut marked = Vec::new();
         if locks {
             let visible = query.targets.iter().filter(|target| !target.junk).count();
@@ -363,7 +365,7 @@ impl<'a> Binder<'a> {
         } else if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(planned)?;
         }
-        let keys = columns.split_off(query.targets.len());
+        let keys = columns.split_off(width);
         let shown = query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column);
         let columns: Vec<Held> = shown.chain(keys).collect();
         // What is sorted by and not shown goes; the order stays.

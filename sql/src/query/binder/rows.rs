@@ -49,6 +49,7 @@ use pg::{
 use super::{
     Binder, Bound, column,
     expr::Leaves,
+    from::barrier,
     function::{columns_of, rows_of},
     held::{Held, field, form_of},
     planned, refused,
@@ -96,6 +97,10 @@ impl Binder<'_> {
         if has_totals && rest.exprs().into_iter().any(has_subquery_over_groups) {
             return Err(refused("a subquery beside such aggregates"));
         }
+        let frames = query.windows.iter().flat_map(|window| [&window.frame.start, &window.frame.end]);
+        if frames.chain([&query.limit, &query.offset]).flatten().any(|count| count.as_const().is_none()) {
+            return Err(refused("a LIMIT or a frame that is computed"));
+        }
         let mut leaves = Leaves { binder: self, found: Vec::new() };
         for expr in rest.exprs_mut() {
             leaves.take(expr)?;
@@ -119,7 +124,10 @@ impl Binder<'_> {
             work: Arc::new(Work { computation, given: given.iter().map(|held| held.form).collect(), forms }),
             schema: Arc::new(schema),
         };
-        Ok(Bound { plan: LogicalPlan::Extension(Extension { node: Arc::new(node) }), columns })
+        let plan = LogicalPlanBuilder::from(LogicalPlan::Extension(Extension { node: Arc::new(node) }));
+        // DataFusion pushes a false condition below this node, which gives its totals all the same.
+        let plan = if has_totals && self.levels.len() > 1 { barrier(plan)? } else { plan };
+        Ok(Bound { plan: plan.build().map_err(planned)?, columns })
     }
 }
 

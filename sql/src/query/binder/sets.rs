@@ -11,6 +11,7 @@ use pg::tree::{Query, SetKind, SetOp, SetTree};
 
 use super::{
     Binder, Bound, column,
+    group::group_key,
     held::{Held, form_of, unified},
     planned, refused,
 };
@@ -42,8 +43,10 @@ impl Binder<'_> {
         }
         let (left, right) = (self.part(query, &op.left)?, self.part(query, &op.right)?);
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
-        for ((a, b), (oid, _)) in left.columns.into_iter().zip(right.columns).zip(&op.columns) {
-            // Both sides have the operation's type by now.
+        for ((a, b), (oid, _)) in
+            left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
+        {
+            // Both sides have the types of the outermost operation by now.
             let (pair, _) = unified(vec![a.in_form(own(&a, *oid)?), b.in_form(own(&b, *oid)?)], *oid)?;
             let mut pair = pair.into_iter();
             lefts.extend(pair.next());
@@ -102,7 +105,7 @@ impl Binder<'_> {
         for held in columns {
             let name = self.name_for(&held.expr);
             if held.is_its_key() {
-                keys.push(held.expr.alias(&name));
+                keys.push(group_key(&held, &plan).alias(&name));
             } else {
                 // Equal values may look different: the first of them stands for all.
                 let key = self.name("key");

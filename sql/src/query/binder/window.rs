@@ -85,7 +85,11 @@ impl Binder<'_> {
             return Ok(None);
         }
         let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
-        let name = tree::function(call.oid).map_or("", |known| known.name);
+        let name = tree::function(call.oid).filter(|known| !known.asks).map_or("", |known| known.name);
+        // DataFusion counts from the end where PostgreSQL refuses.
+        if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
+            return Ok(None);
+        }
         // A sum of floats that leave the frame again is not the sum of those that are in it.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
         let Some((fun, args, form)) = definition(name, &arguments, gives, moves) else { return Ok(None) };

@@ -28,7 +28,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::{
     catalog::{Session, TableProvider},
-    common::{Constraint, Constraints, Result},
+    common::Result,
     logical_expr::{Expr, TableProviderFilterPushDown, TableType},
     physical_plan::ExecutionPlan,
 };
@@ -44,7 +44,6 @@ use crate::{
 pub struct RegionTable {
     table: Table,
     schema: SchemaRef,
-    constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
 }
 
@@ -52,8 +51,7 @@ impl RegionTable {
     /// With all columns of the descriptor, hidden ones too.
     pub fn new(table: Table, statistics: Option<Arc<TableStatistics>>) -> Self {
         let schema = Arc::new(schema_of(&table, &Vec::from_iter(0..table.columns.len())));
-        let constraints = Constraints::new_unverified(vec![Constraint::PrimaryKey(table.key.clone())]);
-        RegionTable { table, schema, constraints, statistics }
+        RegionTable { table, schema, statistics }
     }
     /// `None` until the table has been analysed.
     pub fn statistics(&self) -> Option<&TableStatistics> {
@@ -74,14 +72,11 @@ pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
     Schema::new(columns.iter().map(field).collect::<Vec<_>>())
 }
 
+/// DataFusion is not told of the primary key, from which it draws wrong conclusions: `findings/datafusion_group_order.sh`.
 #[async_trait]
 impl TableProvider for RegionTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
-    }
-
-    fn constraints(&self) -> Option<&Constraints> {
-        Some(&self.constraints)
     }
 
     fn table_type(&self) -> TableType {
