@@ -11,3 +11,5 @@ INSERT INTO t VALUES (1, 1, 3), (2, 1, 1), (3, 1, 5), (4, 1, 2), (5, 1, 4);
 SELECT y.id, x.b, count(*) FROM t x JOIN t y ON y.id = x.a GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 2;
 SELECT y.a, x.b, count(*) FROM t x JOIN (SELECT a FROM t GROUP BY a) y ON y.a = x.a GROUP BY 1, 2 ORDER BY 1, 2 DESC LIMIT 2;
 SELECT DISTINCT y.a, x.b FROM t x JOIN (SELECT DISTINCT a FROM t) y ON y.a = x.a ORDER BY 1, 2 LIMIT 2;
+SELECT k, b, count(*) FROM (SELECT (SELECT y.id FROM t y WHERE y.id = x.a) AS k, b FROM t x) q GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 2;
+SELECT DISTINCT (SELECT y.id FROM t y WHERE y.id = x.a), b FROM t x ORDER BY 1, 2 DESC LIMIT 2;

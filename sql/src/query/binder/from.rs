@@ -152,10 +152,10 @@ impl Binder<'_> {
 
     /// A table with all its columns.
     fn table(&mut self, table: &Table) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
-        let provider = provider_as_source(Arc::new(RegionTable::new(
-            Arc::clone(table),
-            self.context.statistics.get(&table.storage_id).cloned(),
-        )));
+        let provider = RegionTable::new(Arc::clone(table), self.context.statistics.get(&table.storage_id).cloned());
+        // A scalar subquery that names the whole key becomes a join.
+        let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
+        let provider = provider_as_source(Arc::new(if is_in_expression { provider.with_key() } else { provider }));
         let scan = LogicalPlanBuilder::scan(TableReference::bare("t"), provider, None).map_err(planned)?;
         let held = |known: &ColumnDescriptor| {
             let expr = Df::Column(datafusion::common::Column::from_name(&known.name));

@@ -14,7 +14,7 @@ use datafusion::{
 };
 use pg::tree::{Expr, ExprKind, SubLink, SubLinkKind};
 
-use super::{Binder, Bound, column, compare, expr::unknown, held::Held, planned, refused};
+use super::{Binder, Bound, column, compare, expr::unknown, group::group_key, held::Held, planned, refused};
 use crate::{error::SqlResult, types::PgType};
 
 fn subquery(plan: LogicalPlan) -> Subquery {
@@ -100,7 +100,9 @@ impl Binder<'_> {
                 let source = self.query(&link.query)?;
                 let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
                 let form = value.form;
-                Ok(Held { expr: Df::ScalarSubquery(subquery(source.plan)), form })
+                // The subquery may become a join, and its value a key of groups.
+                let value = Held { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
+                Ok(Held { expr: group_key(&value, &source.plan.into()), form })
             }
             SubLinkKind::Any | SubLinkKind::All => {
                 let all = link.kind == SubLinkKind::All;

@@ -28,7 +28,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::{
     catalog::{Session, TableProvider},
-    common::Result,
+    common::{Constraint, Constraints, Result},
     logical_expr::{Expr, TableProviderFilterPushDown, TableType},
     physical_plan::ExecutionPlan,
 };
@@ -44,6 +44,7 @@ use crate::{
 pub struct RegionTable {
     table: Table,
     schema: SchemaRef,
+    constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
 }
 
@@ -51,7 +52,14 @@ impl RegionTable {
     /// With all columns of the descriptor, hidden ones too.
     pub fn new(table: Table, statistics: Option<Arc<TableStatistics>>) -> Self {
         let schema = Arc::new(schema_of(&table, &Vec::from_iter(0..table.columns.len())));
-        RegionTable { table, schema, statistics }
+        RegionTable { table, schema, constraints: Constraints::default(), statistics }
+    }
+    /// Tells DataFusion of the primary key. Above a join it draws wrong conclusions from that: `findings/datafusion_group_order.sh`.
+    pub fn with_key(self) -> Self {
+        RegionTable {
+            constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
+            ..self
+        }
     }
     /// `None` until the table has been analysed.
     pub fn statistics(&self) -> Option<&TableStatistics> {
@@ -72,11 +80,14 @@ pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
     Schema::new(columns.iter().map(field).collect::<Vec<_>>())
 }
 
-/// DataFusion is not told of the primary key, from which it draws wrong conclusions: `findings/datafusion_group_order.sh`.
 #[async_trait]
 impl TableProvider for RegionTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
+    }
+
+    fn constraints(&self) -> Option<&Constraints> {
+        Some(&self.constraints)
     }
 
     fn table_type(&self) -> TableType {
