@@ -20,7 +20,9 @@ use crate::{
     access::{Securable, denied},
     advisory::Advisory,
     catalog::{
-        Database, LeasedCatalog, acl,
+        CatalogSnapshot, Database, LeasedCatalog, acl,
+        changes::Changes,
+        ids::Ids,
         role::{MONITOR, POSTGRES},
         store,
     },
@@ -64,6 +66,7 @@ pub struct Gateway {
     planner: StatementPlanner,
     seen_catalogs: SeenCatalogs,
     row_ids: RowIds,
+    ids: Ids,
     pools: Arc<Pools>,
     statistics: Arc<Statistics>,
     backends: Arc<Backends>,
@@ -93,6 +96,7 @@ impl Gateway {
             planner: StatementPlanner::default(),
             seen_catalogs: SeenCatalogs::default(),
             row_ids,
+            ids: Ids::default(),
             pools,
             backends: Arc::default(),
             channels,
@@ -318,6 +322,21 @@ impl Gateway {
     }
     pub(crate) fn row_ids(&self) -> &RowIds {
         &self.row_ids
+    }
+
+    /// The newest catalog of all databases that this gateway knows.
+    pub(crate) fn known_catalog(&self) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
+    }
+
+    /// The first of `count` consecutive ids for tables and other objects.
+    pub(crate) async fn new_ids(&self, count: u32) -> SqlResult<u32> {
+        self.ids.take(self.client(), count, self.known_catalog().highest_id()).await
+    }
+
+    /// Writes changes of the catalog in `txn`. Returns the version to publish after the commit.
+    pub(crate) async fn write_catalog(&self, txn: &kv::Txn, changes: &Changes) -> SqlResult<u64> {
+        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes).await
     }
 
     /// Has PD publish a committed catalog version and waits until every live gateway works with it, this one included. An error

@@ -82,7 +82,7 @@ fn temporary(all: &CatalogSnapshot) -> (BTreeSet<Bytes>, Vec<KeyRange>) {
         for table in
             own.tables().filter(|table| table.schema.starts_with(TEMPORARY)).filter_map(|table| all.by_id(table.id))
         {
-            keys.extend([store::id_key(store::DESCRIPTORS, table.id), store::name_key(&table.schema, &table.name)]);
+            keys.insert(store::id_key(store::DESCRIPTORS, table.id));
             ranges.push(store::rows_of(table.storage_id));
         }
         let sequences = own.sequences().filter(|sequence| sequence.schema.starts_with(TEMPORARY));

@@ -2,11 +2,15 @@
 //!
 //! They are no part of the table's record. The snapshot that has the table says them, as the catalog has them then.
 
-use std::{collections::BTreeMap, iter};
+use std::iter;
 
 use pg::{Names, ObjectKind};
 
-use super::object::Object;
+use super::{
+    CatalogSnapshot,
+    directory::{is_word_letter, words},
+    object::Object,
+};
 use crate::error::SqlResult;
 
 /// Functions and operators of a database, each behind what it needs.
@@ -19,15 +23,11 @@ pub struct Callable {
 }
 
 impl Callable {
-    /// Those of `objects` that the texts name, and that those name in turn. A name that means something else does no harm.
-    pub fn of<'a>(texts: impl Iterator<Item = &'a str>, database: u32, objects: &BTreeMap<u32, Object>) -> Self {
-        let is_called = |object: &&Object| matches!(object.kind, ObjectKind::Function | ObjectKind::Operator);
-        let functions: Vec<&Object> = objects.values().filter(is_called).collect();
-        let mut found = Finding { functions, seen: Vec::new(), ordered: Vec::new() };
-        if !found.functions.is_empty() {
-            texts.for_each(|text| found.text(text));
-        }
-        Callable { database, schema: String::new(), objects: found.ordered }
+    /// Those of the catalog that the texts name, and that those name in turn. A name that means something else does no harm.
+    pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
+        let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
+        texts.for_each(|text| found.text(text));
+        Callable { database: catalog.searched().database, schema: String::new(), objects: found.ordered }
     }
 
     /// The same for a table in this schema.
@@ -49,7 +49,7 @@ impl Callable {
     pub fn has_users(&self, text: &str) -> bool {
         let mut written =
             self.objects.iter().filter(|object| object.kind == ObjectKind::Function && object.extension.is_none());
-        written.any(|function| has_word(text, &function.name) || has_word(&text.to_lowercase(), &function.name))
+        written.any(|function| may_call(text, function))
     }
 
     /// There are none.
@@ -73,20 +73,16 @@ impl Callable {
 }
 
 struct Finding<'a> {
-    functions: Vec<&'a Object>,
+    catalog: &'a CatalogSnapshot,
     seen: Vec<u32>,
     ordered: Vec<Object>,
 }
 
 impl Finding<'_> {
     fn text(&mut self, text: &str) {
-        let lower = text.to_lowercase();
-        let named = |object: &&&Object| match object.kind {
-            ObjectKind::Operator => iter::once(&object.name).chain(&object.others).any(|name| text.contains(name)),
-            _ => has_word(&lower, &object.name) || has_word(text, &object.name),
-        };
-        let named: Vec<&Object> = self.functions.iter().filter(named).copied().collect();
-        named.into_iter().for_each(|object| self.object(object));
+        let catalog = self.catalog;
+        let candidates = catalog.candidates_in(&words(text)).into_iter().filter_map(|id| catalog.object(id));
+        candidates.filter(|object| may_call(text, object)).for_each(|object| self.object(object));
     }
 
     fn object(&mut self, object: &Object) {
@@ -94,19 +90,34 @@ impl Finding<'_> {
             return;
         }
         self.seen.push(object.id);
-        let needed: Vec<&Object> =
-            self.functions.iter().filter(|known| object.objects.contains(&known.id)).copied().collect();
-        needed.into_iter().for_each(|needed| self.object(needed));
+        let catalog = self.catalog;
+        let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
+        needed.filter(|needed| is_called(needed)).for_each(|needed| self.object(needed));
         object.statements.iter().for_each(|text| self.text(text));
         self.ordered.push(object.clone());
     }
 }
 
+/// The object is a function or an operator.
+pub(super) fn is_called(object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+}
+
+/// The text has the name of this function or operator.
+pub(super) fn may_call(text: &str, object: &Object) -> bool {
+    match object.kind {
+        ObjectKind::Operator => iter::once(&object.name).chain(&object.others).any(|name| text.contains(name)),
+        ObjectKind::Function => has_word(text, &object.name) || has_word(&text.to_lowercase(), &object.name),
+        _ => false,
+    }
+}
+
 /// The text has the name, and not as a part of a longer one.
 fn has_word(text: &str, name: &str) -> bool {
-    let is_part = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '$');
     text.match_indices(name).any(|(at, _)| {
-        !text[..at].ends_with(is_part) && !text[at + name.len()..].starts_with(is_part) && !name.is_empty()
+        !text[..at].ends_with(is_word_letter)
+            && !text[at + name.len()..].starts_with(is_word_letter)
+            && !name.is_empty()
     })
 }
 
@@ -134,13 +145,14 @@ mod tests {
                 rule_of: None,
                 extension: None,
             };
-            (id, Arc::new(object))
+            Arc::new(object)
         };
-        let objects =
-            BTreeMap::from([function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")]);
-        let called = |text: &str| {
-            Callable::of(iter::once(text), 0, &objects).objects.iter().map(|one| one.id).collect::<Vec<_>>()
-        };
+        let mut catalog = CatalogSnapshot::default();
+        for object in [function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")] {
+            catalog.put_object(object);
+        }
+        let called =
+            |text: &str| Callable::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>();
         assert_eq!(called("a > F(b)"), [2, 1]);
         assert_eq!(called("fg(1)"), [3]);
         assert!(called("ff(g1, 'x')").is_empty());

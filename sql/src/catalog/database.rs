@@ -10,7 +10,8 @@ use std::{borrow::Cow, sync::Arc};
 use pg::ObjectKind;
 
 use super::{
-    CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor, store::Changes,
+    CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor, changes::Changes,
+    journal::Record, snapshot::Searched,
 };
 
 /// The id of `postgres`.
@@ -99,7 +100,7 @@ fn object(object: &Object, schema: &str) -> Object {
 impl CatalogSnapshot {
     /// All databases.
     pub fn databases(&self) -> impl Iterator<Item = Database> {
-        let made = self.objects().filter(|object| object.kind == ObjectKind::Database).map(|object| Database {
+        let made = self.of_kind(ObjectKind::Database).map(|object| Database {
             id: object.id,
             name: object.name.clone(),
             is_template: !object.others.is_empty(),
@@ -108,27 +109,29 @@ impl CatalogSnapshot {
         fixed().into_iter().chain(made)
     }
 
-    /// Some database besides the first one has something.
-    pub fn has_several(&self) -> bool {
-        let tables = self.tables().map(|table| &table.schema);
-        let schemas = tables.chain(self.sequences().map(|sequence| &sequence.schema));
-        schemas.chain(self.objects().map(|object| &object.schema)).any(|schema| schema.contains(SEPARATOR))
-    }
-
     /// What one database has, of a catalog of all.
     pub fn of_database(&self, database: u32) -> CatalogSnapshot {
-        let mut catalog = self.empty(database);
-        for known in self.objects() {
-            match own(database, &known.schema) {
-                _ if known.kind == ObjectKind::Database => catalog.put_object(Arc::clone(known)),
-                Some(schema) => catalog.put_object(object(known, schema)),
-                None => {}
-            }
-        }
-        let tables = self.tables().filter_map(|known| Some(table(known, own(database, &known.schema)?)));
-        tables.for_each(|table| catalog.put(table));
-        let sequences = self.sequences().filter_map(|known| Some(sequence(known, own(database, &known.schema)?)));
-        sequences.for_each(|sequence| catalog.put_sequence(sequence));
+        let records = (self.objects().cloned().map(Record::Object))
+            .chain(self.tables().cloned().map(Record::Table))
+            .chain(self.sequences().cloned().map(Record::Sequence));
+        let mut empty = CatalogSnapshot::default();
+        empty.search(Searched { database, ..Searched::default() });
+        self.update_of_database(empty, &Vec::from_iter(records))
+    }
+
+    /// Brings one database's catalog to this catalog of all. `records` were written in between.
+    pub(super) fn update_of_database(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
+        let database = catalog.searched().database;
+        let seen = |record: &Record| match record {
+            Record::Object(known) if known.kind == ObjectKind::Database => Some(record.clone()),
+            Record::Object(known) => Some(Record::Object(object(known, own(database, &known.schema)?))),
+            Record::Table(known) => Some(Record::Table(table(known, own(database, &known.schema)?))),
+            Record::Sequence(known) => Some(Record::Sequence(sequence(known, own(database, &known.schema)?))),
+            Record::Dropped(_) => Some(record.clone()),
+            Record::Roles(_) | Record::Protection(..) => None,
+        };
+        records.iter().filter_map(seen).for_each(|record| catalog.apply(record));
+        catalog.share_with(self);
         catalog
     }
 }
@@ -147,7 +150,7 @@ impl Changes {
         changes.put_sequences.iter_mut().for_each(|known| *known = sequence(known, &named(&known.schema)));
         let own = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
         own.for_each(|known| *known = object(known, &named(&known.schema)));
-        changes.left_names.iter_mut().for_each(|(schema, _)| *schema = named(schema));
+
         Cow::Owned(changes)
     }
 }
@@ -165,7 +168,7 @@ mod tests {
             ..Changes::default()
         };
         let all = CatalogSnapshot::new(1, [changes(100).put, changes(101).stored(7).put.clone()].concat());
-        assert!(all.has_several());
+
         let of = |database| {
             let own = all.of_database(database);
             own.tables().map(|table| (table.id, table.schema.clone())).collect::<Vec<_>>()

@@ -354,6 +354,13 @@ impl TableDescriptor {
     pub fn checks_new_rows(&self) -> bool {
         !self.foreign_keys.is_empty() || self.indexes.iter().any(IndexDescriptor::is_deferrable)
     }
+    /// The names of the table and of its indexes.
+    pub fn relation_names(&self) -> impl Iterator<Item = &String> {
+        let indexes =
+            self.indexes.iter().map(|index| &index.name).chain(self.special_indexes.iter().map(|index| &index.name));
+        [&self.name].into_iter().chain(&self.primary_key).chain(indexes)
+    }
+
     /// It has an index of that name; the primary key's counts.
     pub fn has_index(&self, name: &str) -> bool {
         self.primary_key.as_deref() == Some(name)

@@ -15,7 +15,8 @@ use proto::{
 
 use super::{
     CatalogSnapshot,
-    store::{Changes, DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
+    changes::Changes,
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
 };
 use crate::error::SqlResult;
 
@@ -92,11 +93,9 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
 /// These are published: they are no garbage.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
-    for note in published.iter().map(|published| published.note()) {
-        if txn.get(&note).await?.is_some() {
-            txn.delete(note)?;
-        }
-    }
+    let notes = Vec::from_iter(published.iter().map(|published| published.note()));
+    let stored = txn.get_many(&notes).await?;
+    notes.into_iter().zip(stored).filter(|(_, stored)| stored.is_some()).try_for_each(|(note, _)| txn.delete(note))?;
     commit(&txn).await?;
     Ok(())
 }

@@ -8,8 +8,11 @@ use std::{
 
 use pg::{Names, ObjectKind};
 
-use super::{callable::Callable, object::Object};
+use super::{CatalogSnapshot, object::Object};
 use crate::types::{PgType, TypeRow};
+
+/// What types are made of.
+const PARTS: [ObjectKind; 3] = [ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
 
 struct Learned {
     rows: BTreeMap<u32, &'static TypeRow>,
@@ -32,40 +35,37 @@ pub fn row(oid: u32) -> Option<&'static TypeRow> {
 }
 
 /// Learns the types among a database's objects that are not known as they are now.
-pub fn learn<'a>(database: u32, objects: impl Iterator<Item = &'a Object> + Clone) {
-    let new: Vec<u32> = {
+pub fn learn(catalog: &CatalogSnapshot) {
+    let new: Vec<&Object> = {
         let learned = LEARNED.read().unwrap_or_else(PoisonError::into_inner);
         let is_new = |object: &&Object| {
             learned.objects.get(&object.id).map_or(object.kind == ObjectKind::Type, |known| known != *object)
         };
-        objects.clone().filter(is_new).map(|object| object.id).collect()
+        PARTS.into_iter().flat_map(|kind| catalog.of_kind(kind)).filter(is_new).collect()
     };
     if new.is_empty() {
         return;
     }
-    let all: BTreeMap<u32, Object> = objects.clone().map(|object| (object.id, object.clone())).collect();
     let mut names = Names::new();
-    for schema in objects.filter(|object| object.kind == ObjectKind::Schema && !object.is_gone()) {
+    for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
         if let Err(error) = names.add_object(schema.id, &schema.statements, &schema.path) {
             tracing::error!(name = schema.name, %error, "a schema cannot be made of what was kept of it");
         }
     }
-    let mut made = Vec::new();
-    for object in all.values().filter(|object| object.kind == ObjectKind::Type) {
-        make(object.id, &all, &mut names, &mut made);
+    let mut made = BTreeMap::new();
+    for object in catalog.of_kind(ObjectKind::Type) {
+        make(object.id, catalog, &mut names, &mut made);
     }
     // What the functions of domains call in turn.
-    let functions = made.iter().map(|id| &all[id]).filter(|object| object.kind == ObjectKind::Function);
-    for called in
-        Callable::of(functions.flat_map(|object| &object.statements).map(String::as_str), database, &all).objects()
-    {
-        make(called.id, &all, &mut names, &mut made);
+    let functions = made.values().filter(|object| object.kind == ObjectKind::Function);
+    for called in catalog.callable(functions.flat_map(|object| &object.statements).map(String::as_str)).objects() {
+        make(called.id, catalog, &mut names, &mut made);
     }
-    pg::types::learn(database, &names);
+    pg::types::learn(catalog.searched().database, &names);
     let mut learned = LEARNED.write().unwrap_or_else(PoisonError::into_inner);
-    learned.objects.extend(made.iter().chain(&new).map(|id| (*id, all[id].clone())));
-    for id in new {
-        for found in pg::types::of_object(id) {
+    learned.objects.extend(made.into_iter().chain(new.iter().map(|object| (object.id, Object::clone(object)))));
+    for object in new {
+        for found in pg::types::of_object(object.id) {
             let row = TypeRow {
                 pg_type: PgType::Other(found.oid),
                 oid: found.oid,
@@ -76,27 +76,29 @@ pub fn learn<'a>(database: u32, objects: impl Iterator<Item = &'a Object> + Clon
                 category: char::from(found.category),
             };
             // The crate `pg` builds the text type of an extension as a domain.
-            if found.kind == b'd' && all[&id].statements.iter().any(|text| text.to_lowercase().contains("domain")) {
-                learned.domains.insert(id);
+            if found.kind == b'd' && object.statements.iter().any(|text| text.to_lowercase().contains("domain")) {
+                learned.domains.insert(object.id);
             }
             learned.rows.insert(found.oid, Box::leak(Box::new(row)));
         }
     }
 }
 
-fn make(id: u32, all: &BTreeMap<u32, Object>, names: &mut Names, made: &mut Vec<u32>) {
-    let is_part =
-        |object: &&Object| matches!(object.kind, ObjectKind::Type | ObjectKind::Function | ObjectKind::Operator);
-    let Some(object) = all.get(&id).filter(is_part).filter(|_| !made.contains(&id)) else { return };
-    made.push(id);
-    // A type depends on the function behind an operator, and not on the operator.
-    let is_function = |id: &u32| all.get(id).is_some_and(|known| known.kind == ObjectKind::Function);
-    let is_used = |other: &&Object| {
-        other.kind == ObjectKind::Operator
-            && other.objects.iter().any(|id| is_function(id) && object.objects.contains(id))
+fn make(id: u32, catalog: &CatalogSnapshot, names: &mut Names, made: &mut BTreeMap<u32, Object>) {
+    let Some(object) = catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !made.contains_key(&id))
+    else {
+        return;
     };
-    let operators = all.values().filter(is_used).map(|operator| &operator.id);
-    object.objects.iter().chain(operators).for_each(|needed| make(*needed, all, names, made));
+    made.insert(id, Object::clone(object));
+    // A type depends on the function behind an operator, and not on the operator.
+    let functions =
+        object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
+    let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);
+    object
+        .objects
+        .iter()
+        .chain(operators.map(|operator| &operator.id))
+        .for_each(|needed| make(*needed, catalog, names, made));
     let add = if object.tables.is_empty() { Names::add_object } else { Names::add_bare_domain };
     if let Err(error) = add(names, id, &object.statements, &object.path) {
         tracing::error!(name = %object.name, error = %error.message(), "a type cannot be made of what was kept of it");

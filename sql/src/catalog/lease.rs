@@ -18,7 +18,12 @@ use parking_lot::Mutex;
 use proto::{Timestamp, wire::TableUse};
 use tokio::sync::watch;
 
-use super::{CatalogSnapshot, database::FIRST, fence::Fence, store};
+use super::{
+    CatalogSnapshot,
+    fence::Fence,
+    journal::{Record, Update},
+    learned,
+};
 use crate::{
     error::{SqlError, SqlResult},
     planted::{Plant, Planted},
@@ -51,15 +56,38 @@ struct Lapsed {
     end: Timestamp,
 }
 
+/// One version of the catalog.
+#[derive(Default)]
+struct Catalogs {
+    all: Arc<CatalogSnapshot>,
+    /// What each database has, by its id.
+    apart: BTreeMap<u32, Arc<CatalogSnapshot>>,
+}
+
+impl Catalogs {
+    /// The catalogs after an update, which has led to `all`.
+    fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
+        let own = |database: u32| {
+            let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
+                Some(known) => all.update_of_database(CatalogSnapshot::clone(known), &update.records),
+                None => all.of_database(database),
+            };
+            if update.records.iter().any(|record| matches!(record, Record::Object(new) if own.has(new.id))) {
+                learned::learn(&own);
+            }
+            (database, Arc::new(own))
+        };
+        Catalogs { apart: all.databases().map(|database| own(database.id)).collect(), all: Arc::new(all) }
+    }
+}
+
 /// The cached catalog under its lease.
 pub struct LeasedCatalog {
     client: Client,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     gateway: u64,
-    current: ArcSwap<CatalogSnapshot>,
-    /// Catalogs of single databases, made of the current one.
-    apart: ArcSwap<BTreeMap<u32, Arc<CatalogSnapshot>>>,
+    current: ArcSwap<Catalogs>,
     lease: ArcSwap<Lease>,
     fences: Mutex<Vec<std::sync::Weak<Fence>>>,
     barriers: Arc<Barriers>,
@@ -84,7 +112,7 @@ impl LeasedCatalog {
             clock,
             gateway,
             current: ArcSwap::default(),
-            apart: ArcSwap::default(),
+
             fences: Mutex::default(),
             barriers: Arc::default(),
             version: watch::Sender::new(0),
@@ -101,29 +129,18 @@ impl LeasedCatalog {
 
     /// The newest catalog of one database.
     pub fn of(&self, database: u32) -> Arc<CatalogSnapshot> {
-        let all = self.current();
-        if let Some(known) = self.apart.load().get(&database).filter(|known| known.version == all.version) {
-            return Arc::clone(known);
-        }
-        let own = match database == FIRST && !all.has_several() {
-            true => Arc::clone(&all),
-            false => Arc::new(all.of_database(database)),
-        };
-        self.apart.rcu(|known| {
-            let mut apart = BTreeMap::clone(known);
-            apart.retain(|_, known| known.version == all.version);
-            apart.insert(database, Arc::clone(&own));
-            apart
-        });
-        own
+        let current = self.current.load();
+        // A session may outlive its database for a moment.
+        current.apart.get(&database).cloned().unwrap_or_else(|| Arc::new(current.all.of_database(database)))
     }
+
     /// The newest catalog this gateway knows, of all databases.
     pub fn current(&self) -> Arc<CatalogSnapshot> {
-        self.current.load_full()
+        Arc::clone(&self.current.load().all)
     }
     /// Its version, without counting a reference.
     pub fn current_version(&self) -> u64 {
-        self.current.load().version
+        self.current.load().all.version
     }
     /// What the fence's transaction has to stay below when it commits. A renewal moves it up, unless the lease ran out before.
     pub(crate) fn bound(self: &Arc<Self>, fence: &Arc<Fence>) -> CommitBound {
@@ -280,15 +297,15 @@ impl LeasedCatalog {
     /// used an older form of a table.
     async fn refresh(&self) -> SqlResult<()> {
         let txn = self.client.begin().await?;
-        let mut fresh = store::load(&txn).await?;
-        let old = self.current();
-        if fresh.version <= old.version {
+        let old = self.current.load_full();
+        let update = Update::read(&txn, old.all.version).await?;
+        let version = update.version;
+        if version <= old.all.version {
             return Ok(());
         }
-        let changed = old.changed_in(&fresh);
-        fresh.set_usable_from(&old, &changed, txn.start_ts());
-        let version = fresh.version;
-        self.current.store(Arc::new(fresh));
+        let mut all = update.applied_to(&old.all);
+        let changed = all.succeed(&old.all, update.touched(&old.all), txn.start_ts());
+        self.current.store(Arc::new(old.next(all, &update)));
         let fences = self.all_fences();
         let changed = if self.plant.has(Planted::KeepDoomed) { Vec::new() } else { changed };
         let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();

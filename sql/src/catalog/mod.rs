@@ -3,7 +3,7 @@
 //! ```text
 //!   DDL transaction ── rows of the system tables (store.rs) ── commit ── PD: publish the new version
 //!                                                                          │
-//!   every gateway:  lease.rs loads it, dooms transactions that have lost their locks (fence.rs), acknowledges
+//!   every gateway:  lease.rs reads journal.rs, dooms transactions that have lost their locks (fence.rs), acknowledges
 //!                                                                          │
 //!   the DDL is done when every live gateway has acknowledged, or its lease has run out
 //! ```
@@ -13,12 +13,16 @@
 
 pub mod acl;
 pub mod callable;
+pub mod changes;
 pub mod database;
 pub mod descriptor;
+pub mod directory;
 pub mod family;
 pub mod fence;
 pub mod foreign_key;
 pub mod garbage;
+pub mod ids;
+mod journal;
 pub mod learned;
 pub mod lease;
 pub mod object;
@@ -26,6 +30,7 @@ pub mod protection;
 pub mod record;
 pub mod role;
 pub mod sequence;
+mod shared_map;
 pub mod snapshot;
 pub mod store;
 

@@ -1,22 +1,21 @@
 //! All descriptors as of one catalog version. PURE.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, authority::RoleNames};
 use proto::Timestamp;
 
 use super::{
-    callable::Callable,
+    callable::{Callable, is_called, may_call},
     database::FIRST,
     descriptor::{PUBLIC_SCHEMA, Table, TableDescriptor},
+    directory::{Directory, Heading},
     foreign_key::{Action, ForeignKeyDescriptor},
     object::Object,
     protection::{Policy, Protection, ProtectionKey, Protections},
     role::{POSTGRES_OID, Roles},
     sequence::Sequence,
+    shared_map::SharedMap,
 };
 use crate::{
     error::{SqlError, SqlResult, SqlState},
@@ -86,21 +85,20 @@ impl Searched {
     }
 }
 
-fn is_called(object: &Object) -> bool {
-    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
-}
-
-/// All descriptors as of one catalog version. Statements are planned against one; it never changes.
+/// All descriptors as of one catalog version. Statements are planned against one; it never changes. A copy costs O(1).
 #[derive(Clone, Debug, Default)]
 pub struct CatalogSnapshot {
     /// The catalog's version; plans are cached under it.
     pub version: u64,
     /// Seen only by a transaction that has changed it: plans made for it are not shared.
     pub private: bool,
-    tables: BTreeMap<(String, String), Table>,
-    by_id: BTreeMap<u32, Table>,
-    sequences: BTreeMap<u32, Sequence>,
-    objects: BTreeMap<u32, Object>,
+    tables: SharedMap<Arc<(String, String)>, Table>,
+    by_id: SharedMap<u32, Table>,
+    sequences: SharedMap<u32, Sequence>,
+    objects: SharedMap<u32, Object>,
+    directory: Directory,
+    /// The highest id that a descriptor has, or had since this gateway read all of them.
+    highest_id: u32,
     roles: Arc<Roles>,
     role_names: RoleNames,
     protections: Arc<Protections>,
@@ -109,9 +107,9 @@ pub struct CatalogSnapshot {
     /// From then on this gateway knows of every change.
     known_from: Timestamp,
     /// Tables that were made while this gateway ran, and when it heard of them.
-    made_by: BTreeMap<u32, Timestamp>,
+    made_by: SharedMap<u32, Timestamp>,
     /// Tables that changed while this gateway ran: transactions with an older snapshot can't read them.
-    usable_from: BTreeMap<u32, Timestamp>,
+    usable_from: SharedMap<u32, Timestamp>,
 }
 
 impl CatalogSnapshot {
@@ -123,21 +121,56 @@ impl CatalogSnapshot {
         }
         snapshot
     }
-    /// The same version for one database, without anything in it.
-    pub(super) fn empty(&self, database: u32) -> Self {
-        CatalogSnapshot {
-            version: self.version,
-            private: self.private,
-            roles: Arc::clone(&self.roles),
-            role_names: self.role_names.clone(),
-            protections: Arc::clone(&self.protections),
-            searched: Searched { database, ..Searched::default() },
-            known_from: self.known_from,
-            made_by: self.made_by.clone(),
-            usable_from: self.usable_from.clone(),
-            ..CatalogSnapshot::default()
-        }
+    /// Takes from the catalog of all databases what belongs to no single database.
+    pub(super) fn share_with(&mut self, all: &CatalogSnapshot) {
+        let CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, .. } = std::mem::take(self);
+        *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, ..all.clone() };
     }
+
+    /// No table, sequence or object has a higher id.
+    pub fn highest_id(&self) -> u32 {
+        self.highest_id
+    }
+
+    /// A table, a sequence or an object has this id.
+    pub fn has(&self, id: u32) -> bool {
+        self.by_id(id).is_some() || self.sequence(id).is_some() || self.object(id).is_some()
+    }
+
+    /// The ids of all tables, sequences and objects that may have this name. Indexes and foreign keys lead to their tables.
+    pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
+        self.directory.under(Heading::name(name))
+    }
+
+    /// The same for all names in a text with these [words](super::directory::words).
+    pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
+        words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
+    }
+
+    /// The objects of one kind, by id.
+    pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
+        self.directory.under(Heading::kind(kind)).filter_map(|id| self.object(id))
+    }
+
+    /// The objects that are made of a table, a sequence or an object, or are a part of it. By id.
+    pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
+        self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.object(id))
+    }
+
+    /// The ids of the objects with an object's kind, schema and name: the object itself, and its overloads.
+    pub fn namesakes(&self, object: &Object) -> impl Iterator<Item = u32> {
+        let is_same = move |other: &Object| {
+            (other.kind, &other.schema, &other.name, other.rule_of)
+                == (object.kind, &object.schema, &object.name, object.rule_of)
+        };
+        self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
+    }
+
+    fn file(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+        self.highest_id = self.highest_id.max(id);
+        self.directory.add(id, headings);
+    }
+
     /// What plans say they were made for: a private catalog has the version of the one it grew from, which must not be
     /// taken for it when the transaction has ended.
     pub fn plan_version(&self) -> u64 {
@@ -207,7 +240,8 @@ impl CatalogSnapshot {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
-        self.tables.insert((table.schema.clone(), table.name.clone()), table);
+        self.file(table.id, Heading::of_table(&table));
+        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), table);
     }
     /// Who may log in.
     pub fn roles(&self) -> &Arc<Roles> {
@@ -242,7 +276,11 @@ impl CatalogSnapshot {
     }
     /// The table of an index. Without a schema the index is looked for in the search path.
     pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
-        let inside = |schema: &str| self.tables().find(|table| table.schema == schema && table.has_index(name));
+        let inside = |schema: &str| {
+            self.candidates(name)
+                .filter_map(|id| self.by_id(id))
+                .find(|table| table.schema == schema && table.has_index(name))
+        };
         match schema {
             Some(schema) => inside(self.searched.meant(schema)),
             None => self.searched.schemas().find_map(inside),
@@ -254,7 +292,11 @@ impl CatalogSnapshot {
     }
     /// A sequence by name, in `public` when no schema is said; 42P01 when there is none, 42809 for another relation.
     pub fn resolve_sequence(&self, schema: Option<&str>, name: &str) -> SqlResult<&Sequence> {
-        let inside = |inside: &str| self.sequences.values().find(|known| known.schema == inside && known.name == name);
+        let inside = |inside: &str| {
+            self.candidates(name)
+                .filter_map(|id| self.sequence(id))
+                .find(|known| known.schema == inside && known.name == name)
+        };
         let found = match schema {
             Some(schema) => inside(self.searched.meant(schema)),
             None => self.searched.schemas().find_map(inside),
@@ -274,35 +316,41 @@ impl CatalogSnapshot {
     }
     /// Adds or replaces a sequence.
     pub fn put_sequence(&mut self, sequence: Sequence) {
+        self.remove_sequence(sequence.id);
+        self.file(sequence.id, [Heading::name(&sequence.name)]);
         self.sequences.insert(sequence.id, sequence);
     }
     /// Takes a sequence out.
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
-        self.sequences.remove(&id)
+        self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [Heading::name(&old.name)]))
     }
     /// An object by its id.
     pub fn object(&self, id: u32) -> Option<&Object> {
         self.objects.get(&id)
     }
     /// All objects that are neither tables nor sequences, by id.
-    pub fn objects(&self) -> impl Iterator<Item = &Object> + Clone {
+    pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.objects.values()
     }
     /// Adds or replaces an object.
     pub fn put_object(&mut self, object: Object) {
-        let is_called = is_called(&object);
-        self.objects.insert(object.id, object);
-        self.call_anew(is_called);
+        if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
+            self.directory.remove(old.id, Heading::of_object(&old));
+        }
+        self.file(object.id, Heading::of_object(&object));
+        self.call_anew(&object);
     }
+
     /// Takes an object out.
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
-        self.call_anew(is_called(&object));
+        self.directory.remove(id, Heading::of_object(&object));
+        self.call_anew(&object);
         Some(object)
     }
     /// What expressions may call: functions and operators that users have made.
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> Callable {
-        Callable::of(expressions, self.searched.database, &self.objects)
+        Callable::of(expressions, self)
     }
     /// A table with one more expression, which may call what the catalog has.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
@@ -311,14 +359,24 @@ impl CatalogSnapshot {
         saying
     }
     /// Tables learn that something which expressions call has changed.
-    fn call_anew(&mut self, changed: bool) {
-        let speaking = |table: &&Table| changed && table.expressions().next().is_some();
+    fn call_anew(&mut self, changed: &Object) {
+        if !is_called(changed) {
+            return;
+        }
+        let speaking = |table: &&Table| {
+            let called = table.family.callable.objects();
+            let bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
+            called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
+                || table.expressions().chain(bodies).any(|text| may_call(text, changed))
+        };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
     }
     /// The object of a kind and name.
     pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {
-        self.objects.values().find(|known| known.kind == kind && known.name == name && known.schema == schema)
+        self.candidates(name)
+            .filter_map(|id| self.object(id))
+            .find(|known| known.kind == kind && known.name == name && known.schema == schema)
     }
     /// A view by name, looked for in the search path when no schema is said.
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
@@ -341,14 +399,13 @@ impl CatalogSnapshot {
     }
     /// Changes of a table's rows have triggers: its own, or those of the table that it is a partition of.
     pub fn has_triggers(&self, table: u32) -> bool {
-        let fires = |id: u32| {
-            self.objects.values().any(|known| known.kind == ObjectKind::Trigger && known.tables.contains(&id))
-        };
+        let fires =
+            |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.tables.contains(&id));
         std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
     }
     /// Rules change statements that write its rows.
     pub fn has_rules(&self, table: u32) -> bool {
-        self.objects.values().any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
+        self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
     }
     /// The table that one is a partition of.
     pub fn partitioned(&self, table: u32) -> Option<&Table> {
@@ -423,19 +480,32 @@ impl CatalogSnapshot {
     }
     /// Objects that are made of a table, its own triggers and rules aside.
     pub fn made_of(&self, table: u32) -> impl Iterator<Item = &Object> {
-        self.objects.values().filter(move |known| known.tables.contains(&table) && !known.goes_with(table))
+        self.users_of(table).filter(move |known| known.tables.contains(&table) && !known.goes_with(table))
     }
     /// A table, index, sequence or view has the name.
     pub fn has_relation(&self, schema: &str, name: &str) -> bool {
-        self.table(schema, name).is_some()
-            || self.named(ObjectKind::View, schema, name).is_some()
-            || self.sequences.values().any(|known| known.schema == schema && known.name == name)
-            || self.tables.values().any(|table| table.schema == schema && table.has_index(name))
+        self.relations_named(schema, name).next().is_some()
     }
+
+    /// The ids of the tables, sequences and views with a name, and of the tables with such an index. A valid catalog has one at most.
+    pub(super) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
+        self.candidates(name).filter(move |id| {
+            self.by_id(*id).is_some_and(|table| table.schema == schema && table.relation_names().any(|own| own == name))
+                || self.sequence(*id).is_some_and(|known| known.schema == schema && known.name == name)
+                || self
+                    .object(*id)
+                    .is_some_and(|known| known.kind == ObjectKind::View && known.schema == schema && known.name == name)
+        })
+    }
+
     /// A name for something that belongs to columns of a table, as PostgreSQL makes one: `table_column_label`, with a number when it is
     /// taken; `taken` are names that are about to be.
     pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken: &[String]) -> String {
-        let free = |name: &String| !self.has_relation(schema, name) && !taken.contains(name);
+        let has_key = |name: &str| {
+            let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
+            tables.any(|table| table.schema == schema && table.foreign_keys.iter().any(|key| key.name == name))
+        };
+        let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken.contains(name);
         let name = |number: usize| {
             let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
             object_name(parts, &suffix)
@@ -480,32 +550,43 @@ impl CatalogSnapshot {
     /// Takes a table out.
     pub fn remove(&mut self, id: u32) -> Option<Table> {
         let table = self.by_id.remove(&id)?;
-        self.tables.remove(&(table.schema.clone(), table.name.clone()));
+        self.directory.remove(id, Heading::of_table(&table));
+        // Another table may have taken the name in the same transaction.
+        if self.table(&table.schema, &table.name).is_some_and(|named| named.id == id) {
+            self.tables.remove(&Arc::new((table.schema.clone(), table.name.clone())));
+        }
         Some(table)
     }
-    /// Tables that are not the same in `newer`: changed, dropped.
-    pub fn changed_in(&self, newer: &CatalogSnapshot) -> Vec<(u32, Change)> {
-        let change = |table: &Table| match newer.by_id(table.id) {
-            Some(other) if other.version == table.version => None,
-            Some(other) => Some((table.id, Change::between(table, other))),
-            None => Some((table.id, Change::Rows)),
-        };
-        self.by_id.values().filter_map(change).collect()
-    }
-    /// Notes that tables whose rows, or what rows are found by, have changed can only be read at `ts` or later; what was before the first
-    /// catalog is not known at all.
-    pub fn set_usable_from(&mut self, older: &CatalogSnapshot, changed: &[(u32, Change)], ts: Timestamp) {
+    /// Makes this catalog the successor of `older` at `ts`. Only the tables `touched` may differ; returns the changed and the dropped ones.
+    ///
+    /// A table whose rows or indexes have changed can only be read at `ts` or later. What was before the first catalog is not known.
+    pub(super) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
-        self.made_by = older.made_by.clone();
-        self.made_by.extend(self.by_id.keys().filter(|id| !older.by_id.contains_key(id)).map(|id| (*id, ts)));
-        self.made_by.retain(|id, _| self.by_id.contains_key(id));
-        self.usable_from = older.usable_from.clone();
-        let indexed =
-            |id: &u32| self.by_id(*id).zip(older.by_id(*id)).is_some_and(|(new, old)| new.has_index_beyond(old));
-        let anew = changed.iter().filter(|(id, change)| *change == Change::Rows || indexed(id));
-        let anew: Vec<u32> = anew.map(|(id, _)| *id).collect();
-        self.usable_from.extend(anew.into_iter().map(|id| (id, ts)));
+        (self.made_by, self.usable_from) = (older.made_by.clone(), older.usable_from.clone());
+        let mut changed = Vec::new();
+        for id in BTreeSet::from_iter(touched) {
+            let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
+                (Some(old), Some(new)) if old.version != new.version => {
+                    (Change::between(old, new), new.has_index_beyond(old))
+                }
+                (Some(_), None) => {
+                    self.made_by.remove(&id);
+                    (Change::Rows, false)
+                }
+                (None, Some(_)) => {
+                    self.made_by.insert(id, ts);
+                    continue;
+                }
+                _ => continue,
+            };
+            if change == Change::Rows || is_indexed {
+                self.usable_from.insert(id, ts);
+            }
+            changed.push((id, change));
+        }
+        changed
     }
+
     /// A table's rows are not found by all of its indexes before `ts`.
     pub fn use_from(&mut self, table: u32, ts: Timestamp) {
         self.usable_from.insert(table, ts);
@@ -598,7 +679,7 @@ mod tests {
         };
         let follow = |version, older: &CatalogSnapshot, tables: Vec<Table>, at: u64| {
             let mut catalog = CatalogSnapshot::new(version, tables);
-            catalog.set_usable_from(older, &older.changed_in(&catalog), Timestamp(at));
+            catalog.succeed(older, vec![1, 2, 3], Timestamp(at));
             catalog
         };
         let first = follow(1, &CatalogSnapshot::default(), vec![table(1, 1), table(2, 1)], 100);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   table 1  descriptors   table id u32              → descriptor (record.rs)
-//!   table 2  names         schema text ‖ name text   → table id u32         unique: written with kv's insert
+//!   table 2  names         not used any more; older backups have rows
 //!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup
 //!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
 //!   table 5  sequences     sequence id u32           → descriptor (record.rs)
@@ -16,32 +16,29 @@
 //!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
 //!   table 14 backup holds  id u64                    → the last renewal         see `crate::backup::hold`
 //!   table 15 statistics    storage id u32            → counts, a sample         see `crate::statistics`
+//!   table 16 journal       slot u32                  → a version's records      see `journal`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
 //! that, so none of them finds a descriptor changed that it started from, but when a lock was lost: then it is 40001.
 //! Ids come from a transaction of their own: an id that a DDL took and did not publish is never used again.
 
-use std::{collections::BTreeMap, sync::Arc};
-
 use bytes::{BufMut, Bytes, BytesMut};
-use kv::{Client, CommitOptions, Floor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{Client, CommitOptions, Floor, OnLocked, RowLock, RowLockMode, Txn};
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix, index_range},
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
 };
 
 use super::{
-    CatalogSnapshot, Object, Roles, Sequence, Table, database, garbage, learned, object,
-    protection::{Protection, ProtectionChange, ProtectionKey},
-    record, role,
+    CatalogSnapshot, Sequence,
+    changes::Changes,
+    garbage,
+    journal::{self, Update, Written},
+    object, record, role,
     sequence::{Block, Value},
 };
-use crate::{
-    codec::key::{self, KeyColumn},
-    error::{SqlError, SqlResult, SqlState},
-    types::{Datum, PgType},
-};
+use crate::error::{SqlError, SqlResult, SqlState};
 
 pub(crate) const DESCRIPTORS: u32 = 1;
 const NAMES: u32 = 2;
@@ -51,10 +48,11 @@ pub(crate) const SEQUENCES: u32 = 5;
 const SEQUENCE_VALUES: u32 = 6;
 pub(super) const DROPPED_INDEXES: u32 = 7;
 pub(crate) const OBJECTS: u32 = 11;
-const ROLES: u32 = 12;
-const PROTECTIONS: u32 = 13;
+pub(super) const ROLES: u32 = 12;
+pub(super) const PROTECTIONS: u32 = 13;
 pub(crate) const BACKUP_HOLDS: u32 = 14;
 pub(crate) const STATISTICS: u32 = 15;
+pub(super) const JOURNAL: u32 = 16;
 /// The system tables that a backup has. The others are about one cluster, or are made again.
 pub(crate) const BACKED_UP: [u32; 8] =
     [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
@@ -75,14 +73,6 @@ pub(crate) fn id_key(table: u32, id: u32) -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, table, 0)[..]);
     key.put_u32(id);
     key.freeze()
-}
-
-pub(crate) fn name_key(schema: &str, name: &str) -> Bytes {
-    let mut out = BytesMut::from(&index_prefix(SQL_KEYSPACE, NAMES, 0)[..]);
-    for part in [schema, name] {
-        key::encode(&Datum::text(part), KeyColumn::primary(PgType::Text), &mut out);
-    }
-    out.freeze()
 }
 
 pub(crate) fn corrupt(what: &str) -> SqlError {
@@ -129,7 +119,7 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
 }
 
 /// `count` consecutive table ids that nobody else gets; the first of them. Dense, so that tables meet the founding regions' borders.
-pub async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
+pub(super) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
         let first = next_id(&txn).await?;
@@ -162,45 +152,12 @@ pub(crate) async fn check_no_restore(client: &Client) -> SqlResult<()> {
 
 /// The catalog as the transaction sees it.
 pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
-    let version = version(txn).await?;
-    let mut catalog = CatalogSnapshot::new(version, []);
-    // Before the tables, whose expressions call them.
-    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, OBJECTS, 0), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (_, value) in page.rows {
-            catalog.put_object(object::decode(&value)?);
-        }
-    }
-    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, DESCRIPTORS, 0), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (_, value) in page.rows {
-            catalog.put(record::decode(&value)?);
-        }
-    }
-    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, SEQUENCES, 0), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (_, value) in page.rows {
-            catalog.put_sequence(record::decode_sequence(&value)?);
-        }
-    }
-    if let Some(roles) = txn.get(&id_key(ROLES, ALL_ROLES)).await? {
-        catalog.set_roles(Arc::new(role::decode(&roles)?));
-    }
-    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, PROTECTIONS, 0), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            let ids = u64::from_be_bytes(*key.last_chunk().ok_or_else(|| corrupt("the key of a protection"))?);
-            catalog.put_protection(((ids >> 32) as u32, ids as u32), Some(Arc::new(record::record_of(&value)?)));
-        }
-    }
-    if catalog.has_several() {
-        for database in catalog.databases() {
-            learned::learn(database.id, catalog.of_database(database.id).objects());
-        }
-    } else {
-        learned::learn(database::FIRST, catalog.objects());
-    }
-    Ok(catalog)
+    catch_up(txn, &CatalogSnapshot::default()).await
+}
+
+/// The same from an older catalog of all databases.
+pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    Ok(Update::read(txn, known.version).await?.applied_to(known))
 }
 
 /// The catalog at a time of the past; empty before there was one.
@@ -213,189 +170,67 @@ pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
-    counter(txn, CATALOG_VERSION).await?.ok_or_else(|| corrupt("no version"))
+    version_of(txn.get(&version_key()).await?)
 }
 
-/// What a DDL transaction does to the catalog, beside the rows of its tables.
-#[derive(Clone, Debug, Default)]
-pub struct Changes {
-    /// New tables, and tables with a new descriptor.
-    pub put: Vec<Table>,
-    /// Dropped tables.
-    pub dropped: Vec<Table>,
-    /// Storage ids whose rows nobody reads once the change is published.
-    pub garbage: Vec<u32>,
-    /// Storage and index ids of dropped indexes of tables that stay.
-    pub dropped_indexes: Vec<(u32, u32)>,
-    /// New sequences, and sequences with a new descriptor.
-    pub put_sequences: Vec<Sequence>,
-    /// Dropped sequences.
-    pub dropped_sequences: Vec<u32>,
-    /// New objects, and objects with a new descriptor.
-    pub put_objects: Vec<Object>,
-    /// Dropped objects.
-    pub dropped_objects: Vec<u32>,
-    /// All roles, when one of them has changed.
-    pub roles: Option<Arc<Roles>>,
-    /// Changed protections.
-    pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
-    /// Value ids nobody goes on with.
-    pub ended_values: Vec<u32>,
-    /// Schemas and names that tables had before they were renamed.
-    pub left_names: Vec<(String, String)>,
-    /// Versions of the descriptors that the changes started from, by table id.
-    pub expected: BTreeMap<u32, u64>,
+pub(super) fn version_key() -> Bytes {
+    id_key(COUNTERS, CATALOG_VERSION)
 }
 
-impl Changes {
-    /// 42P07 when something new has a name that is taken in `newest`.
-    fn check_names(&self, mut newest: CatalogSnapshot) -> SqlResult<()> {
-        for table in self.dropped.iter().chain(&self.put) {
-            newest.remove(table.id);
-        }
-        let sequences = self.put_sequences.iter().map(|sequence| sequence.id).chain(self.dropped_sequences.clone());
-        sequences.for_each(|id| drop(newest.remove_sequence(id)));
-        let tables = self.put.iter().flat_map(|table| {
-            let special = table.special_indexes.iter().map(|index| &index.name);
-            let indexes = table.indexes.iter().map(|index| &index.name).chain(special);
-            [&table.name].into_iter().chain(&table.primary_key).chain(indexes).map(|name| (&table.schema, name))
-        });
-        let sequences = self.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name));
-        match tables.chain(sequences).find(|(schema, name)| newest.has_relation(schema, name)) {
-            Some((_, name)) => Err(duplicate_relation(name)),
-            None => Ok(()),
-        }
-    }
-
-    /// Nothing.
-    pub fn is_empty(&self) -> bool {
-        self.put.is_empty()
-            && self.dropped.is_empty()
-            && self.garbage.is_empty()
-            && self.put_sequences.is_empty()
-            && self.dropped_sequences.is_empty()
-            && self.put_objects.is_empty()
-            && self.dropped_objects.is_empty()
-            && self.roles.is_none()
-            && self.protections.is_empty()
-    }
+pub(super) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
+    Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes `changes`, which were made to the catalog of version `base`, in `txn` and returns the version they will have. 40001 when
-/// something of what they change has changed since, 42P07 when a name is taken. Until `txn` ends other changes of the catalog wait.
-/// `owner` is the gateway that deletes what is garbage then.
-pub async fn write(txn: &Txn, owner: u64, base: u64, changes: &Changes) -> SqlResult<u64> {
-    let version = locked(txn, vec![id_key(COUNTERS, CATALOG_VERSION)]).await?.pop().flatten();
-    let version = version.ok_or_else(|| corrupt("no version"))?;
-    let version = u64::from_be_bytes(number(&version, "a counter")?) + 1;
-    if version != base + 1 {
-        let newest = load(&txn.at_fresh_snapshot()).await?;
-        if newest.version != version - 1 {
+/// Writes `changes` in `txn` and returns the version that they will have. Until `txn` ends, other changes of the catalog wait.
+///
+/// `known` is a recent catalog of all databases. `owner` is the gateway that deletes the garbage.
+/// 40001 when another transaction has changed the same objects, 42P07 when a name is taken.
+pub async fn write(
+    (client, txn): (&Client, &Txn),
+    owner: u64,
+    known: &CatalogSnapshot,
+    changes: &Changes,
+) -> SqlResult<u64> {
+    let written = written(changes);
+    let keys =
+        [version_key(), journal::slot(known.version + 1)].into_iter().chain(written.iter().map(|row| row.key.clone()));
+    let newest = version_of(locked(txn, keys.collect()).await?.swap_remove(0))?;
+    if newest == known.version {
+        changes.check(known)?;
+    } else {
+        let catalog = catch_up(&client.begin().await?, known).await?;
+        if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
-        changes.check_names(newest)?;
+        changes.check(&catalog)?;
+        locked(txn, vec![journal::slot(newest + 1)]).await?;
     }
-    set_counter(txn, CATALOG_VERSION, version)?;
-    let tables: Vec<&Table> = changes.dropped.iter().chain(&changes.put).collect();
-    let descriptors = locked(txn, tables.iter().map(|table| id_key(DESCRIPTORS, table.id)).collect()).await?;
-    let names = locked(txn, tables.iter().map(|table| name_key(&table.schema, &table.name)).collect()).await?;
-    for (table, stored) in tables.iter().zip(descriptors) {
-        let stored = stored.map(|bytes| record::decode(&bytes)).transpose()?.map(|table| table.version);
-        if stored != changes.expected.get(&table.id).copied() {
-            return Err(SqlError::serialization("Another session changed the table at the same time."));
-        }
-    }
-    for (schema, name) in &changes.left_names {
-        txn.delete(name_key(schema, name))?;
-    }
-    let (_, names) = names.split_at(changes.dropped.len());
-    for table in &changes.dropped {
-        txn.delete(id_key(DESCRIPTORS, table.id))?;
-        txn.delete(name_key(&table.schema, &table.name))?;
-    }
-    for (table, named) in changes.put.iter().zip(names) {
-        let named = named.as_ref().map(|id| number(id, "a name").map(u32::from_be_bytes)).transpose()?;
-        let left = changes.left_names.iter().any(|(schema, name)| (schema, name) == (&table.schema, &table.name));
-        match named.filter(|id| !left && changes.dropped.iter().all(|dropped| dropped.id != *id)) {
-            Some(id) if id == table.id => {}
-            Some(_) => return Err(duplicate_relation(&table.name)),
-            None => txn.put(name_key(&table.schema, &table.name), table.id.to_be_bytes().to_vec())?,
-        }
-        txn.put(id_key(DESCRIPTORS, table.id), record::encode(table))?;
-    }
-    write_sequences(txn, changes).await?;
-    write_objects(txn, changes).await?;
-    write_roles(txn, changes).await?;
-    write_protections(txn, changes).await?;
+    set_counter(txn, CATALOG_VERSION, newest + 1)?;
+    journal::write(txn, newest + 1, written)?;
+    changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
     garbage::put(txn, owner, changes)?;
-    Ok(version)
+    Ok(newest + 1)
 }
 
-async fn write_sequences(txn: &Txn, changes: &Changes) -> SqlResult<()> {
-    let ids = changes.put_sequences.iter().map(|sequence| sequence.id).chain(changes.dropped_sequences.clone());
-    let stored = locked(txn, ids.map(|id| id_key(SEQUENCES, id)).collect()).await?;
-    for (sequence, stored) in changes.put_sequences.iter().zip(&stored) {
-        let stored = stored.as_ref().map(|bytes| record::decode_sequence(bytes)).transpose()?;
-        if stored.map_or(sequence.published, |stored| stored.version >= sequence.version) {
-            return Err(SqlError::serialization("Another session changed the sequence at the same time."));
-        }
-        txn.put(id_key(SEQUENCES, sequence.id), record::encode_sequence(sequence))?;
-    }
-    for id in &changes.dropped_sequences {
-        txn.delete(id_key(SEQUENCES, *id))?;
-    }
-    for value_id in &changes.ended_values {
-        txn.delete(id_key(SEQUENCE_VALUES, *value_id))?;
-    }
-    Ok(())
+/// The rows of the system tables that `changes` write.
+fn written(changes: &Changes) -> Vec<Written> {
+    let row = |table, id, value| Written { key: id_key(table, id), value };
+    let protections = changes.protections.iter().map(|((database, oid), change)| Written {
+        key: [&id_key(PROTECTIONS, *database)[..], &oid.to_be_bytes()].concat().into(),
+        value: change.after.as_deref().map(record::versioned),
+    });
+    (changes.dropped.iter().map(|table| row(DESCRIPTORS, table.id, None)))
+        .chain(changes.dropped_sequences.iter().map(|id| row(SEQUENCES, *id, None)))
+        .chain(changes.dropped_objects.iter().map(|id| row(OBJECTS, *id, None)))
+        .chain(changes.put_objects.iter().map(|new| row(OBJECTS, new.id, Some(object::encode(new)))))
+        .chain(changes.put.iter().map(|new| row(DESCRIPTORS, new.id, Some(record::encode(new)))))
+        .chain(changes.put_sequences.iter().map(|new| row(SEQUENCES, new.id, Some(record::encode_sequence(new)))))
+        .chain(changes.roles.iter().map(|roles| row(ROLES, ALL_ROLES, Some(role::encode(roles)))))
+        .chain(protections)
+        .collect()
 }
 
-async fn write_objects(txn: &Txn, changes: &Changes) -> SqlResult<()> {
-    let ids = changes.put_objects.iter().map(|object| object.id).chain(changes.dropped_objects.clone());
-    let stored = locked(txn, ids.map(|id| id_key(OBJECTS, id)).collect()).await?;
-    for (new, stored) in changes.put_objects.iter().zip(&stored) {
-        let stored = stored.as_ref().map(|bytes| object::decode(bytes)).transpose()?;
-        if stored.map_or(0, |stored| stored.version) + 1 > new.version {
-            return Err(SqlError::serialization("Another session changed the object at the same time."));
-        }
-        txn.put(id_key(OBJECTS, new.id), object::encode(new))?;
-    }
-    changes.dropped_objects.iter().try_for_each(|id| Ok(txn.delete(id_key(OBJECTS, *id))?))
-}
-
-/// 40001 when roles have changed since the transaction looked at them: what it checked was about all of them.
-async fn write_roles(txn: &Txn, changes: &Changes) -> SqlResult<()> {
-    let Some(roles) = &changes.roles else { return Ok(()) };
-    let stored = locked(txn, vec![id_key(ROLES, ALL_ROLES)]).await?.pop().flatten();
-    let stored = stored.map(|bytes| role::decode(&bytes)).transpose()?.unwrap_or_default();
-    if stored.version + 1 != roles.version {
-        return Err(SqlError::serialization("Another session changed roles at the same time."));
-    }
-    Ok(txn.put(id_key(ROLES, ALL_ROLES), role::encode(roles))?)
-}
-
-/// 40001 when another transaction has changed one of the records: a concurrent GRANT must not undo a REVOKE.
-async fn write_protections(txn: &Txn, changes: &Changes) -> SqlResult<()> {
-    let key = |(database, oid): &ProtectionKey| {
-        Bytes::from([&id_key(PROTECTIONS, *database)[..], &oid.to_be_bytes()].concat())
-    };
-    let stored = locked(txn, changes.protections.keys().map(key).collect()).await?;
-    for ((place, change), stored) in changes.protections.iter().zip(stored) {
-        let stored: Option<Protection> = stored.map(|bytes| record::record_of(&bytes)).transpose()?;
-        if stored.as_ref() != change.before.as_deref() {
-            return Err(SqlError::serialization(
-                "Another session changed the privileges of the object at the same time.",
-            ));
-        }
-        match &change.after {
-            Some(protection) => txn.put(key(place), record::versioned(&**protection))?,
-            None => txn.delete(key(place))?,
-        }
-    }
-    Ok(())
-}
-
-/// Locks keys, in this order, and reads what is newest there.
+/// Locks keys, and reads what is newest there.
 async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     let lock = RowLock {
         mode: RowLockMode::Update,

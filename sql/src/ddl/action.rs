@@ -88,7 +88,7 @@ async fn change_identity(
         column.identity =
             always.map(|always| if always { Identity::Always } else { Identity::ByDefault }).or(column.identity);
         if !options.is_empty() {
-            sequence::set_options(place.gateway.client(), pending, &drawn, options).await?;
+            sequence::set_options(place.gateway, pending, &drawn, options).await?;
         }
     } else {
         (column.identity, column.sequence) = (None, None);

@@ -293,7 +293,7 @@ impl Altering<'_> {
         let sequence = match draws {
             Draws::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
             Draws::New(options) => {
-                let id = store::allocate_ids(self.gateway.client(), 1).await?;
+                let id = self.gateway.new_ids(1).await?;
                 let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
@@ -454,8 +454,7 @@ impl Altering<'_> {
         check_not_generating(table, &table.columns[at].name, "alter type of", SqlState::FEATURE_NOT_SUPPORTED)?;
         let column = &table.columns[at];
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
-            super::sequence::set_options(self.gateway.client(), pending, &drawn, &format!("AS {}", to.sql_name()))
-                .await?;
+            super::sequence::set_options(self.gateway, pending, &drawn, &format!("AS {}", to.sql_name())).await?;
         }
         if let Some(user) = object::users_of_column(pending, table, at)?.first() {
             return Err(in_use(table, at, user, &pending.catalog)?);
@@ -701,7 +700,7 @@ fn rename_table(pending: &mut Pending, table: &Table, name: &str) -> SqlResult<(
     }
     let mut new = foreign_key::next(table);
     new.name = name.to_owned();
-    pending.rename(table, Arc::new(new));
+    pending.put(Arc::new(new));
     Ok(())
 }
 
@@ -730,7 +729,7 @@ pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResu
     }
     let mut new = foreign_key::next(table);
     new.schema = schema;
-    pending.rename(table, Arc::new(new));
+    pending.put(Arc::new(new));
     object::follow(pending, table)
 }
 

@@ -237,8 +237,8 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
 
 /// A new default or generated column may only call functions that the user could name in a query.
 pub fn defaults(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
-    let (now, changed) = (&pending.catalog, pending.changes.put.iter().filter(|_| !before.is_superuser()));
-    for table in changed.filter_map(|table| now.by_id(table.id)).filter(|table| !table.family.callable.is_empty()) {
+    let (now, changed) = (&pending.catalog, pending.tables_since(before).filter(|_| !before.is_superuser()));
+    for table in changed.filter(|table| !table.family.callable.is_empty()) {
         let older = || [&table.id].into_iter().chain(&table.family.parents).filter_map(|id| before.by_id(*id));
         let texts = table
             .columns

@@ -171,7 +171,7 @@ pub(super) async fn add_check(
     said: check::Said,
     (not_valid, alone): (bool, &Alone),
 ) -> SqlResult<()> {
-    let id = store::allocate_ids(gateway.client(), 1).await?;
+    let id = gateway.new_ids(1).await?;
     let taken: Vec<String> = names_of(table);
     let described = CheckDescriptor { not_valid, ..check::described(&pending.catalog, table, said, id, &taken)? };
     if !not_valid {

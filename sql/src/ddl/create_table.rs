@@ -67,7 +67,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         design.table.primary_key = Some(free);
     }
     let references = std::mem::take(&mut design.references);
-    let (mut table, sequences) = made(gateway.client(), &pending.catalog, design, references.len()).await?;
+    let (mut table, sequences) = made(gateway, &pending.catalog, design, references.len()).await?;
     add_references(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
@@ -97,7 +97,7 @@ fn add_references(
 
 /// The table of a design with its sequences, under new ids; `more` ids behind theirs are free.
 async fn made(
-    client: &kv::Client,
+    gateway: &Gateway,
     catalog: &CatalogSnapshot,
     design: Design,
     more: usize,
@@ -109,7 +109,7 @@ async fn made(
     if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
         return Err(store::duplicate_relation(taken));
     }
-    let mut id = store::allocate_ids(client, 1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
+    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
     table.id = id;
     table.storage_id = id;
     let mut sequences = Vec::new();

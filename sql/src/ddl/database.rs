@@ -9,7 +9,7 @@ use pg::{DatabaseStatement, ObjectKind, RoleName};
 use super::{Pending, role};
 use crate::{
     access::Securable,
-    catalog::{CatalogSnapshot, Database, ObjectDescriptor, Roles, protection::Protection, store},
+    catalog::{CatalogSnapshot, Database, ObjectDescriptor, Roles, protection::Protection},
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
 };
@@ -50,7 +50,7 @@ pub async fn run(
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
             }
-            let id = store::allocate_ids(gateway.client(), 1).await?;
+            let id = gateway.new_ids(1).await?;
             pending.put_object(Arc::new(ObjectDescriptor {
                 id,
                 kind: ObjectKind::Database,

@@ -10,7 +10,7 @@ use pg::{
 
 use super::{Pending, alter, check, family::Place, object, validate};
 use crate::{
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, descriptor::CheckDescriptor, store},
+    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, descriptor::CheckDescriptor},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
     row_engine::names,
@@ -53,7 +53,7 @@ pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain)
         };
     let create = |name: &str| format!("CREATE DOMAIN {}.{} {clauses}", quoted(&old.schema), quoted(name));
     // A trial under another name finds the errors and the dependencies.
-    let id = store::allocate_ids(place.gateway.client(), 1).await?;
+    let id = place.gateway.new_ids(1).await?;
     let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;
     let mut names = Arc::unwrap_or_clone(names::of(parsed.text(), &pending.catalog)?);

@@ -17,7 +17,6 @@ use crate::{
         CatalogSnapshot, Object, ObjectDescriptor, Table, acl,
         descriptor::{PUBLIC_SCHEMA, SpecialIndex},
         protection::Protection,
-        store,
     },
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
@@ -76,7 +75,7 @@ fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static
 
 /// The installed extensions, PL/pgSQL aside.
 pub fn installed(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Object> {
-    catalog.objects().filter(|object| object.kind == ObjectKind::Extension)
+    catalog.of_kind(ObjectKind::Extension)
 }
 
 fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
@@ -128,7 +127,7 @@ async fn create(
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }
     let statements = extension.statements()?;
-    let id = store::allocate_ids(gateway.client(), 1 + statements.len() as u32).await?;
+    let id = gateway.new_ids(1 + statements.len() as u32).await?;
     let mut names = names::all("", &pending.catalog)?;
     let facts = pg::Facts { schemas: vec![schema.clone()], ..facts.clone() };
     let new = |id, kind, name: &str| ObjectDescriptor {

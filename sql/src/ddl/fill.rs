@@ -17,7 +17,10 @@ use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
-    catalog::Table,
+    catalog::{
+        Table,
+        garbage::{self, Garbage},
+    },
     codec::{Entry, IndexCodec, TableCodec},
     dml::Target,
     error::{SqlError, SqlResult},
@@ -49,7 +52,7 @@ pub async fn load(
 ) -> SqlResult<Timestamp> {
     let client = gateway.client();
     let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
-    let unique = index.descriptor.unique;
+    let (unique, mut unnoted) = (index.descriptor.unique, Some(Garbage::Index(table.storage_id, index.descriptor.id)));
     let mut reading = Reading::new(table, index, reader.scan(options));
     let mut sorted = Rows::default();
     loop {
@@ -65,6 +68,9 @@ pub async fn load(
         let (next, ()) = try_join(reading.next(backend), write).await?;
         if next.is_empty() {
             return Ok(client.timestamp().await?);
+        }
+        if let Some(entries) = unnoted.take() {
+            garbage::note(client, gateway.id(), entries).await?;
         }
         sorted = next;
     }

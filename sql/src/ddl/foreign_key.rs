@@ -16,7 +16,6 @@ use crate::{
         CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
         descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
         foreign_key::{Action, Deferral},
-        store,
     },
     error::{SqlError, SqlResult, SqlState},
     gateway::Gateway,
@@ -222,8 +221,6 @@ fn named(
         Some(name) => Ok(name.clone()),
         None => {
             let mut taken = taken.to_vec();
-            let same_schema = catalog.tables().filter(|table| table.schema == child.schema);
-            taken.extend(same_schema.flat_map(|table| &table.foreign_keys).map(|key| key.name.clone()));
             taken.extend(child.checks.iter().map(|check| check.name.clone()));
             taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
             Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
@@ -275,7 +272,7 @@ pub async fn add(
     said: &Said,
     (unchecked, alone): (bool, &Alone),
 ) -> SqlResult<()> {
-    let id = store::allocate_ids(gateway.client(), 1).await?;
+    let id = gateway.new_ids(1).await?;
     let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
     put(gateway, pending, child, key, alone).await
 }
@@ -296,7 +293,7 @@ pub async fn inherit(
         true => named(&pending.catalog, partition, None, &columns, &[])?,
         false => key.name.clone(),
     };
-    let id = store::allocate_ids(gateway.client(), 1).await?;
+    let id = gateway.new_ids(1).await?;
     put(gateway, pending, partition, ForeignKeyDescriptor { id, name, columns, ..key.clone() }, alone).await
 }
 

@@ -32,9 +32,10 @@ use super::{
 use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+        changes::Changes,
         descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
         foreign_key::Deferral,
-        garbage, store,
+        store,
     },
     codec::IndexCodec,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -171,7 +172,7 @@ pub async fn add(
     unique: Unique,
     alone: &Alone,
 ) -> SqlResult<()> {
-    let id = store::allocate_ids(gateway.client(), 1).await?;
+    let id = gateway.new_ids(1).await?;
     let index = unique_index(&pending.catalog, table, unique, id, &[])?;
     build(gateway, pending, table, index, alone).await
 }
@@ -199,7 +200,7 @@ pub async fn create(
             }
             Some(name) => Err(store::duplicate_relation(&name)),
             None => {
-                let id = store::allocate_ids(gateway.client(), 1).await?;
+                let id = gateway.new_ids(1).await?;
                 special_index::create(gateway, pending, &table, (create, id), alone).await
             }
         };
@@ -214,7 +215,7 @@ pub async fn create(
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
-    index.id = store::allocate_ids(gateway.client(), 1).await?;
+    index.id = gateway.new_ids(1).await?;
     match create.concurrently {
         true => {
             build_concurrently(gateway, &table, (index.id, &|table| table.indexes.push(index.clone())), (create, alone))
@@ -308,7 +309,6 @@ pub async fn fill_in(
     }
     let reader = alone.reader(gateway, &[table], "an index").await?;
     let entries = (table.storage_id, index.id);
-    garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Index(entries.0, entries.1)).await?;
     let filled = alone.guard.run(async {
         alone.backend.begins_progress("CREATE INDEX", table.id, index.id);
         let at = fill::load((gateway, &reader), &new, codec, &alone.backend).await?;
@@ -394,7 +394,7 @@ async fn change(
 ) -> SqlResult<(Table, u64)> {
     for _ in 0..CHANGE_ATTEMPTS {
         let txn = gateway.client().begin().await?;
-        let catalog = store::load(&txn).await?;
+        let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;
         let table = catalog.by_id(id).filter(|table| expected.is_none_or(|version| version == table.version));
         let table =
             table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;
@@ -403,8 +403,8 @@ async fn change(
         new.version += 1;
         let new = Arc::new(new);
         let expected = BTreeMap::from([(id, table.version)]);
-        let changes = store::Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
-        let changed = match store::write(&txn, gateway.id(), catalog.version, &changes).await {
+        let changes = Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
+        let changed = match gateway.write_catalog(&txn, &changes).await {
             Ok(version) => {
                 let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
                 txn.commit(options).await.map(|_| version).map_err(SqlError::from)

@@ -14,7 +14,7 @@ use pg::ObjectKind;
 
 use super::{Pending, drop_table, foreign_key, object};
 use crate::{
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, store},
+    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table},
     error::{SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::{RelationName, quoted},
@@ -81,7 +81,7 @@ pub async fn run(
             let mut new = foreign_key::next(&table);
             new.family.materialized = None;
             if *anew {
-                new.storage_id = store::allocate_ids(gateway.client(), 1).await?;
+                new.storage_id = gateway.new_ids(1).await?;
                 pending.replace_storage(table.storage_id, Arc::new(new));
             } else {
                 pending.put(Arc::new(new));
@@ -132,7 +132,7 @@ async fn keep(
 
 /// The query of the materialized view that a table is.
 pub fn query_of(catalog: &CatalogSnapshot, table: u32) -> Option<&Object> {
-    catalog.objects().find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
+    catalog.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
 }
 
 /// 42P01, and 42809 for a table.

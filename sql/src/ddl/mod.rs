@@ -52,16 +52,20 @@ pub mod special_index;
 pub mod truncate;
 pub mod validate;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proto::Timestamp;
 
 use crate::{
     access::Securable,
     catalog::{
-        CatalogSnapshot, Object, Roles, Sequence, Table, learned,
+        CatalogSnapshot, Object, Roles, Sequence, Table,
+        changes::Changes,
+        learned,
         protection::{Protection, ProtectionChange, ProtectionKey},
-        store::Changes,
     },
 };
 
@@ -87,6 +91,8 @@ pub struct Pending {
     indexed: BTreeMap<u32, Timestamp>,
     /// How often each of the storage ids that only this transaction knows has been written to.
     fills: BTreeMap<u32, u64>,
+    /// Storage ids with a note that they may be garbage.
+    pub noted: BTreeSet<u32>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
@@ -107,6 +113,7 @@ impl Pending {
             discarded_indexes: Vec::new(),
             indexed: BTreeMap::new(),
             fills: BTreeMap::new(),
+            noted: BTreeSet::new(),
             created: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),
@@ -117,16 +124,8 @@ impl Pending {
         if base.version == self.base_version {
             return;
         }
-        let mut catalog = base.clone();
+        let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
-        self.changes.dropped.iter().for_each(|table| drop(catalog.remove(table.id)));
-        self.changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
-        self.changes.dropped_sequences.iter().for_each(|sequence| drop(catalog.remove_sequence(*sequence)));
-        self.changes.put_sequences.iter().for_each(|sequence| catalog.put_sequence(Arc::clone(sequence)));
-        self.changes.dropped_objects.iter().for_each(|object| drop(catalog.remove_object(*object)));
-        self.changes.put_objects.iter().for_each(|object| catalog.put_object(Arc::clone(object)));
-        self.changes.roles.iter().for_each(|roles| catalog.set_roles(Arc::clone(roles)));
-        self.changes.protections.iter().for_each(|(key, change)| catalog.put_protection(*key, change.after.clone()));
         self.indexed.iter().for_each(|(table, at)| catalog.use_from(*table, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
@@ -143,13 +142,12 @@ impl Pending {
         self.changes.put.retain(|known| known.id != table.id);
         self.changes.put.push(table);
     }
-    /// A table has another name or schema.
-    pub fn rename(&mut self, old: &Table, new: Table) {
-        if !self.created.contains(&old.id) {
-            self.changes.left_names.push((old.schema.clone(), old.name.clone()));
-        }
-        self.put(new);
+    /// The tables that are new or changed since an earlier catalog of the transaction.
+    pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
+        let now = self.changes.put.iter().filter_map(|table| self.catalog.by_id(table.id));
+        now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
     }
+
     /// A table's rows are elsewhere from now on: the old ones are garbage.
     pub fn replace_storage(&mut self, old: u32, table: Table) {
         self.discard(old);
@@ -182,7 +180,7 @@ impl Pending {
         for sequence in self.owned_sequences(table.id) {
             self.drop_sequence(&sequence);
         }
-        let with_it = self.catalog.objects().filter(|object| object.goes_with(table.id));
+        let with_it = self.catalog.users_of(table.id).filter(|object| object.goes_with(table.id));
         let with_it: Vec<u32> = with_it.map(|object| object.id).collect();
         with_it.into_iter().for_each(|object| self.drop_object(object));
     }
@@ -212,13 +210,16 @@ impl Pending {
     }
     /// A new object, or one with a new descriptor.
     pub fn put_object(&mut self, object: Object) {
-        if self.catalog.object(object.id).is_none() {
-            self.created_objects.push(object.id);
+        match self.catalog.object(object.id) {
+            None => self.created_objects.push(object.id),
+            Some(_) if self.created_objects.contains(&object.id) => {}
+            Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
         }
+        self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
         self.changes.put_objects.retain(|known| known.id != object.id);
         self.changes.put_objects.push(Arc::clone(&object));
         Arc::make_mut(&mut self.catalog).put_object(object);
-        learned::learn(self.catalog.searched().database, self.catalog.objects());
+        learned::learn(&self.catalog);
     }
     /// An object is gone.
     pub fn drop_object(&mut self, id: u32) {

@@ -10,7 +10,6 @@ use crate::{
     catalog::{
         CatalogSnapshot, Object, ObjectDescriptor, Table,
         descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
-        store,
     },
     dml::special_indexes,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -55,7 +54,7 @@ pub async fn define(
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, facts).await;
     }
-    let id = store::allocate_ids(gateway.client(), 1).await?;
+    let id = gateway.new_ids(1).await?;
     let mut names = names_for(&parsed, facts, &pending.catalog)?;
     let before = names.clone();
     let reworded = |report| policy::reworded(&pending.catalog, report);
@@ -122,7 +121,8 @@ pub async fn define(
 fn put_note(pending: &mut Pending, note: Object) {
     let is_older =
         |known: &&Object| known.kind == ObjectKind::Note && (&known.name, &known.tables) == (&note.name, &note.tables);
-    let older = pending.catalog.objects().find(is_older).map(|known| known.id);
+    let older =
+        note.tables.iter().flat_map(|table| pending.catalog.users_of(*table)).find(is_older).map(|known| known.id);
     older.into_iter().for_each(|id| pending.drop_object(id));
     pending.put_object(note);
 }
@@ -406,7 +406,7 @@ pub fn with_users(catalog: &CatalogSnapshot, first: Vec<(Object, String)>) -> Sq
         let name = described(&object, catalog)?;
         let rows = object.rule_of.filter(|_| object.kind == ObjectKind::Query);
         let of_rows = rows.into_iter().flat_map(|table| catalog.made_of(table));
-        let users = catalog.objects().filter(|known| known.objects.contains(&object.id));
+        let users = catalog.users_of(object.id);
         let users: Vec<Object> = users.chain(of_rows).cloned().collect();
         next.extend(users.into_iter().rev().map(|user| (user, name.clone())));
         found.push((object, (name, on)));
@@ -438,7 +438,9 @@ pub fn drop_broken(pending: &mut Pending, table: u32, what: &str, cascade: bool)
 /// Fails if a table or an object cannot be made again after a statement. Later statements would all fail on it.
 pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
-    let mut dropped = before.objects().filter(|object| catalog.object(object.id).is_none());
+    let gone =
+        changes.dropped_objects.iter().chain(&pending.created_objects).filter(|id| catalog.object(**id).is_none());
+    let mut dropped = gone.filter_map(|id| before.object(*id));
     dropped.try_for_each(|object| expressions::check_dropped(before, catalog, object))?;
     let mut changed: BTreeSet<u32> =
         changes.dropped_sequences.iter().copied().filter(|id| before.sequence(*id).is_some()).collect();
@@ -456,7 +458,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     );
     let is_other =
         |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
-    for table in changes.put.iter().filter(is_other).filter_map(|table| catalog.by_id(table.id)) {
+    for table in pending.tables_since(before).filter(is_other) {
         changed.insert(table.id);
         special_indexes::of(table).iter().try_for_each(|index| index.check())?;
         if table.columns.iter().any(|column| column.generated.is_some()) {
@@ -465,16 +467,14 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     }
     let says_more =
         |new: &&Table| before.by_id(new.id).is_some_and(|old| new.expressions().count() > old.expressions().count());
-    for table in changes.put.iter().filter(says_more).filter_map(|table| catalog.by_id(table.id)) {
+    for table in pending.tables_since(before).filter(says_more) {
         if !table.family.callable.is_empty() {
             names::around(table, catalog)?;
         }
     }
     // The second round finds the views of a function that returns a changed table's rows.
     for _ in 0..2 {
-        let users = catalog
-            .objects()
-            .filter(|object| object.tables.iter().chain(&object.objects).any(|id| changed.contains(id)));
+        let users = changed.iter().flat_map(|id| catalog.users_of(*id));
         changed.extend(Vec::from_iter(users.map(|object| object.id)));
     }
     let objects: Vec<&Object> =
@@ -544,7 +544,7 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
         return Ok(());
     }
     let made: Vec<Object> =
-        pending.catalog.objects().filter(|object| object.tables.contains(&before.id)).cloned().collect();
+        pending.catalog.users_of(before.id).filter(|object| object.tables.contains(&before.id)).cloned().collect();
     if made.is_empty() {
         return Ok(());
     }
@@ -587,7 +587,7 @@ fn names_before(pending: &Pending, table: &Table) -> SqlResult<pg::Names> {
 
 /// Views, triggers and functions that use a column of a table.
 pub fn users_of_column(pending: &Pending, table: &Table, column: usize) -> SqlResult<Vec<Object>> {
-    if !pending.catalog.objects().any(|object| object.tables.contains(&table.id)) {
+    if pending.catalog.users_of(table.id).next().is_none() {
         return Ok(Vec::new());
     }
     let at = table.visible().position(|(at, _)| at == column).unwrap_or(usize::MAX - 1);

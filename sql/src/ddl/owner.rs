@@ -23,10 +23,17 @@ use crate::{
 /// 42501 when the user may not put an object where it is now.
 pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
     let (now, changes) = (Arc::clone(&pending.catalog), &pending.changes);
-    let tables = changes.put.iter().map(|table| Securable::table(table));
-    let sequences = changes.put_sequences.iter().map(|sequence| Securable::sequence(sequence));
+    let tables = pending.tables_since(before).map(|table| Securable::table(table));
+    let sequences = changes
+        .put_sequences
+        .iter()
+        .filter(|new| before.sequence(new.id) != Some(new))
+        .map(|sequence| Securable::sequence(sequence));
     // The members of an extension belong to `postgres`.
-    let objects = changes.put_objects.iter().filter(|object| object.extension.is_none());
+    let objects = changes
+        .put_objects
+        .iter()
+        .filter(|object| object.extension.is_none() && before.object(object.id) != Some(object));
     let mut changed: Vec<Securable> =
         tables.chain(sequences).chain(objects.filter_map(|object| Securable::object(object))).collect();
     let public = now.securable_schema(PUBLIC_SCHEMA)?;

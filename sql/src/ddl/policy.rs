@@ -16,7 +16,6 @@ use crate::{
         CatalogSnapshot, ObjectDescriptor, Table,
         acl::PUBLIC,
         protection::{Policy, Protection},
-        store,
     },
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
@@ -66,7 +65,7 @@ pub async fn run(
         (PolicyAction::Create { .. }, Some(_)) => return taken(name),
         (PolicyAction::Rename(to), _) if place(to).is_some() => return taken(to),
         (PolicyAction::Create { command, permissive, .. }, None) => {
-            let id = store::allocate_ids(gateway.client(), 1).await?;
+            let id = gateway.new_ids(1).await?;
             Policy {
                 id,
                 name: name.clone(),
@@ -138,7 +137,7 @@ async fn keep_condition(
     (table, text): (&Table, &str),
     facts: &pg::Facts,
 ) -> SqlResult<u32> {
-    let name = format!("{CONDITION}{}_", store::allocate_ids(gateway.client(), 1).await?);
+    let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
     let (schema, own) = (quoted(&table.schema), quoted(&table.name));
     let view = format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{own} WHERE {text}");
     object::define(gateway, pending, &view, facts).await.map_err(|error| {

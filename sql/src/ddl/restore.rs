@@ -70,7 +70,7 @@ impl Kept {
         restored.fills = now.fills.clone();
         let mut moves = Vec::new();
         for from in kept.filled_since(now) {
-            let to = store::allocate_ids(gateway.client(), 1).await?;
+            let to = gateway.new_ids(1).await?;
             garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(to)).await?;
             moves.push((from, to));
             if let Some(snapshot) = &self.snapshot

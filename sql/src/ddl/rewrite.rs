@@ -56,7 +56,7 @@ pub async fn rewrite(
     alone: &Alone,
 ) -> SqlResult<()> {
     let reader = alone.reader(gateway, &[old], rewrite.what).await?;
-    let storage_id = store::allocate_ids(gateway.client(), 1).await?;
+    let storage_id = gateway.new_ids(1).await?;
     rewrite.new.storage_id = storage_id;
     // Every row has all of its columns now.
     rewrite.new.columns.iter_mut().for_each(|column| column.missing = None);

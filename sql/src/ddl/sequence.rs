@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::ObjectName;
-use kv::Client;
 
 use super::Pending;
 use crate::{
@@ -13,34 +12,39 @@ use crate::{
         store,
     },
     error::{Severity, SqlError, SqlResult, SqlState},
+    gateway::Gateway,
     name::{RelationName, folded, quoted},
     statement::sequence::{Action, SequenceOptions, SequenceStatement},
     types::PgType,
 };
 
 /// Runs the statement in `pending`; a notice when there is one.
-pub async fn run(client: &Client, pending: &mut Pending, statement: &SequenceStatement) -> SqlResult<Option<SqlError>> {
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    statement: &SequenceStatement,
+) -> SqlResult<Option<SqlError>> {
     let name = RelationName::new(&statement.name)?;
     match statement.action {
-        Action::Create => create(client, pending, &name, statement).await,
-        Action::Alter => alter(client, pending, &name, statement).await,
+        Action::Create => create(gateway, pending, &name, statement).await,
+        Action::Alter => alter(gateway, pending, &name, statement).await,
     }
 }
 
 /// ALTER SEQUENCE with these options, for the sequence of an identity column.
 pub async fn set_options(
-    client: &Client,
+    gateway: &Gateway,
     pending: &mut Pending,
     sequence: &SequenceDescriptor,
     options: &str,
 ) -> SqlResult<()> {
     let text = format!("ALTER SEQUENCE {}.{} {options}", pg::quoted(&sequence.schema), pg::quoted(&sequence.name));
     let statement = crate::statement::sequence::parse(&text, &text).map_err(SqlError::without_position)?;
-    run(client, pending, &statement.ok_or_else(|| SqlError::internal("no ALTER SEQUENCE"))?).await.map(drop)
+    run(gateway, pending, &statement.ok_or_else(|| SqlError::internal("no ALTER SEQUENCE"))?).await.map(drop)
 }
 
 async fn create(
-    client: &Client,
+    gateway: &Gateway,
     pending: &mut Pending,
     name: &RelationName,
     statement: &SequenceStatement,
@@ -59,7 +63,7 @@ async fn create(
     if let Some(Some(column)) = &statement.options.owner {
         sequence.owner = Some(owner(&pending.catalog, column, &sequence.schema)?);
     }
-    sequence.id = store::allocate_ids(client, 1).await?;
+    sequence.id = gateway.new_ids(1).await?;
     sequence.value_id = sequence.id;
     pending.create_sequence(Arc::new(sequence));
     Ok(None)
@@ -171,7 +175,7 @@ fn owner(catalog: &CatalogSnapshot, name: &ObjectName, schema: &str) -> SqlResul
 }
 
 async fn alter(
-    client: &Client,
+    gateway: &Gateway,
     pending: &mut Pending,
     name: &RelationName,
     statement: &SequenceStatement,
@@ -193,9 +197,9 @@ async fn alter(
         }
         new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
     }
-    let value = store::sequence_value(&client.begin().await?, &old).await?;
+    let value = store::sequence_value(&gateway.client().begin().await?, &old).await?;
     match said.restart {
-        Some(to) => restart(client, &mut new, to).await?,
+        Some(to) => restart(gateway, &mut new, to).await?,
         None => check(new.options, value.last, new.pg_type)?,
     }
     check(new.options, new.first, new.pg_type)?;
@@ -259,18 +263,18 @@ fn altered(old: &SequenceDescriptor, said: &SequenceOptions) -> SqlResult<Sequen
 }
 
 /// Makes it begin anew, at `to` or its START.
-async fn restart(client: &Client, sequence: &mut SequenceDescriptor, to: Option<i64>) -> SqlResult<()> {
+async fn restart(gateway: &Gateway, sequence: &mut SequenceDescriptor, to: Option<i64>) -> SqlResult<()> {
     sequence.first = to.unwrap_or(sequence.options.start);
-    sequence.value_id = store::allocate_ids(client, 1).await?;
+    sequence.value_id = gateway.new_ids(1).await?;
     Ok(())
 }
 
 /// TRUNCATE … RESTART IDENTITY: the sequences that columns of the table own.
-pub async fn restart_owned(client: &Client, pending: &mut Pending, table: u32) -> SqlResult<()> {
+pub async fn restart_owned(gateway: &Gateway, pending: &mut Pending, table: u32) -> SqlResult<()> {
     for old in pending.owned_sequences(table) {
         let mut new = (*old).clone();
         new.version += 1;
-        restart(client, &mut new, None).await?;
+        restart(gateway, &mut new, None).await?;
         pending.put_sequence(&old, Arc::new(new));
     }
     Ok(())

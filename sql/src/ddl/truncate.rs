@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{CascadeOption, Truncate, TruncateIdentityO
 
 use super::{Pending, foreign_key, sequence};
 use crate::{
-    catalog::{CatalogSnapshot, Table, store},
+    catalog::{CatalogSnapshot, Table},
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::RelationName,
@@ -43,13 +43,13 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
 /// Truncates tables in `pending`. Returns the notices.
 pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &Truncate) -> SqlResult<Vec<SqlError>> {
     let (tables, notices) = tables(&pending.catalog, truncate)?;
-    let client = gateway.client();
+
     for table in tables {
         let mut new = foreign_key::next(&table);
-        new.storage_id = store::allocate_ids(client, 1).await?;
+        new.storage_id = gateway.new_ids(1).await?;
         pending.replace_storage(table.storage_id, Arc::new(new));
         if matches!(truncate.identity, Some(TruncateIdentityOption::Restart)) {
-            sequence::restart_owned(client, pending, table.id).await?;
+            sequence::restart_owned(gateway, pending, table.id).await?;
         }
     }
     Ok(notices)

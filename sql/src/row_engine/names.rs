@@ -13,6 +13,7 @@ use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
         descriptor::{IndexDescriptor, PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
+        directory::words,
         sequence::Owner,
     },
     error::SqlResult,
@@ -24,21 +25,14 @@ use crate::{
     types::ColumnType,
 };
 
-/// The words of a text, in lower case and as they are: every name that it can hold, in quotes or not.
-fn words(text: &str) -> BTreeSet<String> {
-    let words = text.split(|letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '$'));
-    words.filter(|word| !word.is_empty()).flat_map(|word| [word.to_owned(), word.to_lowercase()]).collect()
-}
-
-/// A word of a statement that may mean any object of this kind: `regtype`, `to_regtype`.
-fn speaks_of(word: &str, kind: ObjectKind) -> bool {
-    let word = word.strip_prefix("to_").unwrap_or(word);
-    match kind {
-        ObjectKind::Type => matches!(word, "regtype" | "regclass" | "format_type"),
-        ObjectKind::Function => word.starts_with("regproc") || matches!(word, "typsend" | "typoutput"),
-        ObjectKind::Operator => word.starts_with("regoper"),
-        ObjectKind::Schema => word == "regnamespace",
-        _ => false,
+/// The kind of which a word may mean any object: `regtype`, `to_regtype`.
+fn spoken_kind(word: &str) -> Option<ObjectKind> {
+    match word.strip_prefix("to_").unwrap_or(word) {
+        "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
+        "regproc" | "regprocedure" | "typsend" | "typoutput" => Some(ObjectKind::Function),
+        "regoper" | "regoperator" => Some(ObjectKind::Operator),
+        "regnamespace" => Some(ObjectKind::Schema),
+        _ => None,
     }
 }
 
@@ -147,8 +141,7 @@ pub fn for_drop(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
     wanted.follow();
     let may_go = |object: &&&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Function);
     let named = wanted.objects.values().filter(may_go).map(|object| object.id);
-    let users =
-        closure(named, |id| snapshot.objects().filter(move |user| user.objects.contains(&id)).map(|user| user.id));
+    let users = closure(named, |id| snapshot.users_of(id).map(|user| user.id));
     users.into_iter().for_each(|id| wanted.by_id(id));
     wanted.dependent_tables();
     wanted.follow();
@@ -178,16 +171,14 @@ pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResul
 pub fn all(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
     let mut wanted = Wanted::defining(sql, snapshot);
     snapshot.objects().for_each(|object| wanted.object(object));
-    let schemas = snapshot.objects().filter(|object| object.kind == ObjectKind::Schema);
+    let schemas = snapshot.of_kind(ObjectKind::Schema);
     let lower = sql.to_lowercase();
     let schemas = schemas.map(|schema| schema.name.as_str()).chain([PUBLIC_SCHEMA]);
     let named: Vec<&str> =
         schemas.filter(|name| lower.contains("schema") && lower.contains(&name.to_lowercase())).collect();
-    let is_indexed = |table: &&Table| words(sql).iter().any(|word| table.has_index(word));
-    snapshot
-        .tables()
-        .filter(|table| lower.contains("index") && is_indexed(table))
-        .for_each(|table| wanted.table(table));
+    let said = if lower.contains("index") { words(sql) } else { BTreeSet::new() };
+    let indexed = snapshot.candidates_in(&said).into_iter().filter_map(|id| snapshot.by_id(id));
+    indexed.filter(|table| said.iter().any(|word| table.has_index(word))).for_each(|table| wanted.table(table));
     wanted.dependent_tables();
     // Whoever drops a schema has to hear what is in it.
     snapshot.tables().filter(|table| named.contains(&table.schema.as_str())).for_each(|table| wanted.table(table));
@@ -225,8 +216,7 @@ impl<'a> Wanted<'a> {
 
     /// For a statement that makes or changes objects. All schemas are there.
     fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
-        let schemas =
-            snapshot.objects().filter(|object| object.kind == ObjectKind::Schema).map(|schema| (schema.id, schema));
+        let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
         Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
     }
 
@@ -241,10 +231,7 @@ impl<'a> Wanted<'a> {
 
     /// Adds the objects of some kinds that are made of the wanted tables.
     fn users(&mut self, counts: impl Fn(ObjectKind) -> bool) {
-        let users = self
-            .snapshot
-            .objects()
-            .filter(|object| counts(object.kind) && object.tables.iter().any(|id| self.tables.contains_key(id)));
+        let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id)).filter(|object| counts(object.kind));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
         self.follow();
     }
@@ -271,7 +258,12 @@ impl<'a> Wanted<'a> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
         }
-        self.texts.extend(table.expressions().chain(table.named_types()).map(str::to_owned));
+        // The default of a serial column names nothing but its sequence.
+        let is_drawn = |text: &str| {
+            table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
+        };
+        self.texts
+            .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
     }
 
     fn by_id(&mut self, id: u32) {
@@ -284,7 +276,10 @@ impl<'a> Wanted<'a> {
         if self.objects.insert(object.id, object).is_some() {
             return;
         }
-        self.texts.extend(object.statements.iter().cloned());
+        // The words of a comment name nothing.
+        if object.kind != ObjectKind::Note {
+            self.texts.extend(object.statements.iter().cloned());
+        }
         object.objects.iter().for_each(|id| self.by_id(*id));
         for table in object.tables.iter().filter_map(|id| self.snapshot.by_id(*id)) {
             self.table(table);
@@ -292,63 +287,72 @@ impl<'a> Wanted<'a> {
     }
 
     fn follow(&mut self) {
-        while let Some(text) = self.texts.pop() {
-            let words = words(&text);
-            // A name in quotes may be any text.
-            let has_quotes = text.contains('"');
-            let is_quoted = |name: &str| text.contains(&format!("\"{}\"", name.replace('"', "\"\"")));
-            let is_named = |name: &str| words.contains(name) || (has_quotes && is_quoted(name));
-            self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
-            // What PL/pgSQL's EXECUTE runs is not known before it does.
-            let any = self.runs && words.contains("execute") && (words.contains("language") || words.contains("do"));
-            let snapshot = self.snapshot;
-            let standard = words.contains(INFORMATION_SCHEMA);
-            self.speaks |= words.iter().any(|word| word.starts_with("reg") || word.starts_with("to_reg"));
-            // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
-            self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
-            if words.contains(cluster::FLAREDB) {
-                let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
-                self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+        while !self.texts.is_empty() {
+            while let Some(text) = self.texts.pop() {
+                self.text(&text);
             }
-            for word in &words {
-                let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
-                let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
-                self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
-            }
-            snapshot.tables().filter(|table| any || is_named(&table.name)).for_each(|table| self.table(table));
-            let named = |object: &&Object| {
-                let mut names = std::iter::once(&object.name).chain(&object.others);
-                match object.kind {
-                    ObjectKind::Note
-                    | ObjectKind::Extension
-                    | ObjectKind::Query
-                    | ObjectKind::Condition
-                    | ObjectKind::Database => false,
-                    ObjectKind::Operator => names.any(|name| text.contains(name)),
-                    _ => names.any(|name| is_named(name)),
-                }
-            };
-            let spoken = |object: &&Object| words.iter().any(|word| speaks_of(word, object.kind));
-            snapshot.objects().filter(|object| named(object) || spoken(object)).for_each(|object| self.object(object));
-            let sequences = snapshot.sequences().filter(|known| is_named(&known.name));
-            self.sequences.extend(sequences.map(|sequence| sequence.id));
             if self.writes {
-                let fires = |object: &&Object| match object.kind {
-                    ObjectKind::Trigger => {
-                        let is_view =
-                            |id: &u32| self.objects.get(id).is_some_and(|known| known.kind == ObjectKind::View);
-                        object.tables.iter().any(|id| self.tables.contains_key(id))
-                            || object.objects.iter().any(is_view)
-                    }
-                    ObjectKind::Rule => {
-                        object.rule_of.is_some_and(|id| self.tables.contains_key(&id))
-                            || object.objects.iter().any(|id| self.objects.contains_key(id))
-                    }
-                    _ => false,
-                };
-                let triggers: Vec<&Object> = snapshot.objects().filter(fires).collect();
-                triggers.into_iter().for_each(|trigger| self.object(trigger));
+                self.triggers();
             }
+        }
+    }
+
+    /// Adds what a text can name.
+    fn text(&mut self, text: &str) {
+        let (words, snapshot) = (words(text), self.snapshot);
+        // A name in quotes may be any text.
+        let is_named =
+            |name: &str| words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")));
+        self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
+        self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
+        // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
+        if words.contains(cluster::FLAREDB) {
+            let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
+            self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+        }
+        let standard = words.contains(INFORMATION_SCHEMA);
+        for word in &words {
+            let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
+            let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
+            self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
+        }
+        // What PL/pgSQL's EXECUTE runs is not known before it does.
+        if self.runs && words.contains("execute") && (words.contains("language") || words.contains("do")) {
+            snapshot.tables().for_each(|table| self.table(table));
+        }
+        let named = |object: &&Object| {
+            let mut names = std::iter::once(&object.name).chain(&object.others);
+            match object.kind {
+                ObjectKind::Note
+                | ObjectKind::Extension
+                | ObjectKind::Query
+                | ObjectKind::Condition
+                | ObjectKind::Database => false,
+                ObjectKind::Operator => names.any(|name| text.contains(name)),
+                _ => names.any(|name| is_named(name)),
+            }
+        };
+        for id in snapshot.candidates_in(&words) {
+            snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
+            snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
+            self.sequences.extend(snapshot.sequence(id).filter(|known| is_named(&known.name)).map(|known| known.id));
+        }
+        let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
+        spoken.for_each(|object| self.object(object));
+    }
+
+    /// Adds the triggers and rules of the wanted tables and views.
+    fn triggers(&mut self) {
+        let snapshot = self.snapshot;
+        let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
+        for id in Vec::from_iter(self.tables.keys().copied().chain(views)) {
+            let fires = |object: &&Object| match object.kind {
+                ObjectKind::Trigger => true,
+                ObjectKind::Rule => object.rule_of == Some(id) || object.objects.contains(&id),
+                _ => false,
+            };
+            snapshot.users_of(id).filter(fires).for_each(|trigger| self.object(trigger));
         }
     }
 
@@ -401,7 +405,7 @@ impl Making<'_> {
         for sequence in self.wanted.snapshot.sequences() {
             names.add_name(oids::of(sequence.id), &sequence.schema, &sequence.name)?;
         }
-        for view in self.wanted.snapshot.objects().filter(|object| object.kind == ObjectKind::View) {
+        for view in self.wanted.snapshot.of_kind(ObjectKind::View) {
             names.add_name(oids::view(view.id), &view.schema, &view.name)?;
         }
         Ok(())

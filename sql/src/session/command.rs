@@ -540,7 +540,7 @@ impl Session {
         // A statement that fails may have changed a type already.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
-                crate::catalog::learned::learn(before.searched().database, before.objects());
+                crate::catalog::learned::learn(&before);
             }
         })?;
         owner::settle(&before, &mut pending)?;
@@ -645,8 +645,7 @@ impl Session {
         statement: &SequenceStatement,
     ) -> SqlResult<&'static str> {
         self.has_temporary |= statement.temporary;
-        let client = self.gateway.client().clone();
-        let notice = sequence::run(&client, pending, statement).await?;
+        let notice = sequence::run(&self.gateway, pending, statement).await?;
         self.notices.extend(notice);
         Ok(if statement.action == Action::Create { "CREATE SEQUENCE" } else { "ALTER SEQUENCE" })
     }

@@ -106,6 +106,10 @@ impl Session {
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past =
                 if is_known { None } else { Some(Arc::new(store::load_past(&txn).await?.of_database(database))) };
+            // Types that are dropped by now become known. The others keep their present form.
+            if let Some(past) = &past {
+                [past, &catalog].into_iter().for_each(|catalog| crate::catalog::learned::learn(catalog));
+            }
             Ok((txn, past))
         };
         let (txn, past) = guarded(self, entering).await?;

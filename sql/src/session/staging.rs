@@ -15,7 +15,7 @@ use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::{Session, run::guarded};
 use crate::{
-    catalog::{Table, garbage, store},
+    catalog::{Table, garbage},
     ddl::{Pending, foreign_key},
     dml::{Certainty, Target},
     error::{SqlResult, SqlState},
@@ -55,7 +55,7 @@ impl Session {
             return Ok(None);
         }
         let mut successor = foreign_key::next(table);
-        successor.storage_id = store::allocate_ids(gateway.client(), 1).await?;
+        successor.storage_id = gateway.new_ids(1).await?;
         garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(successor.storage_id)).await?;
         Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }

@@ -241,15 +241,16 @@ impl Session {
     /// Commits what a statement wrote to tables only this transaction knows.
     pub(super) async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
         let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
-        if let Some(pending) = &mut self.open(false)?.pending {
-            let unpublished = pending.unpublished.clone();
-            for storage_id in &unpublished {
-                if filling.may_have_written(&store::rows_of(*storage_id)) {
-                    Arc::make_mut(pending).fill(*storage_id);
+        let gateway = Arc::clone(&self.gateway);
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            let written =
+                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
+            for storage_id in Vec::from_iter(written) {
+                pending.fill(storage_id);
+                if !pending.noted.contains(&storage_id) {
+                    garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(storage_id)).await?;
+                    pending.noted.insert(storage_id);
                 }
-            }
-            for storage_id in unpublished {
-                garbage::note(self.gateway.client(), self.gateway.id(), garbage::Garbage::Storage(storage_id)).await?;
             }
         }
         let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
@@ -379,7 +380,7 @@ impl Session {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
-                store::write(txn, gateway.id(), pending.base_version, &changes).await
+                gateway.write_catalog(txn, &changes).await
             };
             version = Some(written.await.inspect_err(|_| txn.rollback())?);
         }
@@ -450,8 +451,7 @@ impl Session {
     fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // The transaction may have altered types.
-            let database = self.backend.database.id;
-            learned::learn(database, self.catalog.of(database).objects());
+            learned::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }

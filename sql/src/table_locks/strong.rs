@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, pin::pin, sync::Arc};
 use bytes::Bytes;
 use futures::{
     FutureExt,
-    future::{Either, join3, select},
+    future::{Either, join_all, join3, select},
 };
 use kv::{DetachedRows, Instant, RowLockMode, Txn};
 use proto::{
@@ -311,9 +311,7 @@ impl TableLocks {
             if let Some(before) = before {
                 before.await;
             }
-            for (table, holder) in left {
-                this.leave(table, holder).await;
-            }
+            join_all(left.into_iter().map(|(table, holder)| this.leave(table, holder))).await;
             drop(queues);
         };
         let leaving = leaving.boxed().shared();

@@ -208,7 +208,7 @@ fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i
 
 fn pg_enum(snapshot: &CatalogSnapshot) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");
-    let types = snapshot.objects().filter(|object| object.kind == ObjectKind::Type);
+    let types = snapshot.of_kind(ObjectKind::Type);
     for (of, labels) in types.filter_map(|object| pg::types::labels(object.id)) {
         for (at, (label_oid, label)) in labels.into_iter().enumerate() {
             rows.push(&[

@@ -164,7 +164,7 @@ fn number(datum: &Datum) -> Option<u32> {
 pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> SqlResult<Datum> {
     let function = |name: &str| {
         let parts = oids::split_name(name);
-        let mut functions = snapshot.objects().filter(|object| object.kind == ObjectKind::Function);
+        let mut functions = snapshot.of_kind(ObjectKind::Function);
         functions.find(|function| parts.last() == Some(&function.name)).map(|function| oids::view(function.id))
     };
     let oid = match arguments {
@@ -425,7 +425,7 @@ pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, i
             tracing::error!(index = index.name, %error, "an index could not be shown as PostgreSQL does");
         }
         let columns = index.keys.iter().map(|key| key.expr.clone()).collect();
-        let classes = snapshot.objects().filter(|object| object.kind == ObjectKind::OperatorClass);
+        let classes = snapshot.of_kind(ObjectKind::OperatorClass);
         let definition = classes.filter(|class| schemas.contains(&class.schema)).fold(definition, |text, class| {
             let name = quoted(&class.name);
             text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))

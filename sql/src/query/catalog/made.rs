@@ -76,7 +76,7 @@ pub struct View<'a> {
 
 /// Every view.
 pub fn views(snapshot: &CatalogSnapshot) -> Vec<View<'_>> {
-    let views: Vec<&Object> = snapshot.objects().filter(|object| object.kind == ObjectKind::View).collect();
+    let views: Vec<&Object> = snapshot.of_kind(ObjectKind::View).collect();
     if views.is_empty() {
         return Vec::new();
     }

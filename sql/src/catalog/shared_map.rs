@@ -1,0 +1,78 @@
+//! An ordered map whose copies share their entries. A copy costs O(1), a change O(log n). PURE.
+
+use std::{borrow::Borrow, ops::RangeInclusive};
+
+/// Entries that a change copies at most.
+const CHUNK: usize = 32;
+
+/// The door to the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
+#[derive(Clone, Debug)]
+pub struct SharedMap<K: Ord + Clone, V: Clone>(immutable_chunkmap::map::Map<K, V, CHUNK>);
+
+impl<K: Ord + Clone, V: Clone> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        SharedMap(Default::default())
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    /// The value of a key.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key)
+    }
+
+    /// Returns the value that the key had.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        self.0.insert_cow(key, value)
+    }
+
+    /// Returns the value that the key had.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.0.get(key)?;
+        self.0.remove_cow(key)
+    }
+
+    /// The values, in the order of their keys.
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        (&self.0).into_iter().map(|(_, value)| value)
+    }
+
+    /// The keys within a range, in their order.
+    pub fn keys_in(&self, range: RangeInclusive<K>) -> impl Iterator<Item = &K> {
+        self.0.range(range).map(|(key, _)| key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn every_copy_is_like_a_btree_map(steps in prop::collection::vec((0..400u32, 0..40u32, any::<bool>()), 0..80)) {
+            let mut copies = vec![(SharedMap::default(), BTreeMap::new())];
+            for (first, count, inserts) in steps {
+                let (mut map, mut model) = copies.last().unwrap().clone();
+                for key in first..=first + count {
+                    match inserts {
+                        true => prop_assert_eq!(map.insert(key, first), model.insert(key, first)),
+                        false => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                    }
+                }
+                let range = first / 2..=first + 1;
+                prop_assert!(map.keys_in(range.clone()).eq(model.range(range).map(|(key, _)| key)));
+                copies.push((map, model));
+            }
+            for (map, model) in copies {
+                prop_assert!(map.values().eq(model.values()));
+            }
+        }
+    }
+}
