@@ -1,46 +1,50 @@
 #!/usr/bin/env python3
 """Public clients, of pinned versions, that connect and run their first statements.
 
-    ./dev clients [--only asyncpg,sqlalchemy,sequelize,typeorm,pg_dump] [--postgres | --tls postgres|direct] [--dir FOLDER]
+    ./dev clients [--only CLIENT,…] [--postgres | --tls postgres|direct] [--dir FOLDER] [--newest-bin FOLDER]
 
-pip and npm install them into a temporary folder (or into --dir, which is used again). Each runs on a fresh cluster of three processes;
-with --postgres on a PostgreSQL as well, which shows whether the client or FlareDB is at fault. It fails when one of them does.
+pip, npm, cargo and micromamba install them into a temporary folder (or into --dir, which is used again); JDBC and psqlODBC are Debian's.
+Each runs its steps in a new database of a cluster of three processes; with --postgres on a PostgreSQL as well, which shows whether the
+client or FlareDB is at fault. It fails when a step does. A client for which the machine lacks something is named as skipped.
 """
 
 import argparse
 import contextlib
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
-import venv
 
 HERE = pathlib.Path(__file__).parent
 sys.path.insert(0, str(HERE.parent))
 import dump  # noqa: E402
+import installs  # noqa: E402
 from servers import FlareDB, Postgres, SecuredFlareDB  # noqa: E402
 
-PYTHON = ["asyncpg==0.32.0", "psycopg[binary]==3.3.10", "SQLAlchemy==2.1.10", "alembic==1.20.1"]
-NODE = ["pg@8.23.1", "sequelize@6.37.8", "typeorm@1.1.4", "reflect-metadata@0.2.2"]
-CLIENTS = ["asyncpg", "sqlalchemy", "sequelize", "typeorm", "pg_dump"]
+# These take the password and the certificate from libpq's variables.
+WITH_TLS = ["asyncpg", "sqlalchemy", "sequelize", "typeorm", "knex", "drizzle", "prisma"]
+DUMPS = ["pg_dump", "pg_dump_newest"]
+CLIENTS = [*WITH_TLS, "sqlx", "diesel", "jdbc", "odbc", *DUMPS]
 # Many times what any of them takes.
 CLIENT_SECONDS = 120
 
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", default=",".join(CLIENTS), help="names, with commas between")
+    parser.add_argument("--only", default=",".join(CLIENTS), help="names, with commas between (%(default)s)")
     parser.add_argument("--postgres", action="store_true", help="run them on PostgreSQL too")
     parser.add_argument("--tls", choices=["postgres", "direct"], help="log in by SCRAM, with sslmode=verify-full and this sslnegotiation")
     parser.add_argument("--dir", type=pathlib.Path, help="where the clients are kept")
+    parser.add_argument("--newest-bin", type=pathlib.Path, help="the folder of the newest pg_dump, instead of conda-forge's")
     options = parser.parse_args()
     options.only = options.only.split(",")
     if unknown := set(options.only) - set(CLIENTS):
         parser.error(f"unknown clients: {', '.join(sorted(unknown))}")
     if options.tls:
         # The PostgreSQL of this run has no certificate.
-        options.postgres, options.only = False, [name for name in options.only if name != "pg_dump"]
+        options.postgres, options.only = False, [name for name in options.only if name in WITH_TLS]
     return options
 
 
@@ -51,45 +55,54 @@ def main():
         # PostgreSQL runs as a user of its own.
         folder.chmod(0o755)
         installed = (options.dir or folder / "installed").resolve()
-        install(installed, options.only)
+        installed.mkdir(parents=True, exist_ok=True)
         servers = [(SecuredFlareDB if options.tls else FlareDB)(folder / "flaredb")]
-        if options.postgres or "pg_dump" in options.only:
+        if options.postgres or set(DUMPS) & set(options.only):
             servers.append(Postgres(folder / "postgres"))
         servers = [stack.enter_context(server) for server in servers]
         if options.tls:
             os.environ.update(servers[0].login, PGSSLNEGOTIATION=options.tls)
         tried = servers if options.postgres else servers[:1]
-        failed = [f"{name} on {server.name}" for server in tried for name in options.only if not run(name, server, servers, installed)]
+        ends = {f"{name} on {server.name}": run(name, server, servers, installed, options) for name in options.only for server in tried}
+    failed, skipped = (", ".join(name for name in ends if ends[name] == end) for end in ("FAILED", "SKIPPED"))
     if failed:
-        raise SystemExit(f"failed: {', '.join(failed)}")
-    print("all held")
+        raise SystemExit(f"failed: {failed}")
+    print(f"all that ran held; skipped: {skipped}" if skipped else "all held")
 
 
-def install(folder, names):
-    """What is there stays: a folder holds one set of versions."""
-    folder.mkdir(parents=True, exist_ok=True)
-    if {"asyncpg", "sqlalchemy"} & set(names) and not (folder / "python").exists():
-        venv.create(folder / "python", with_pip=True)
-        subprocess.run([folder / "python/bin/pip", "install", "--quiet", *PYTHON], check=True)
-    if {"sequelize", "typeorm"} & set(names) and not (folder / "node_modules").exists():
-        subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", folder, *NODE], check=True)
+def steps(name, port, installed):
+    """How many steps passed, of how many, and what went wrong. A program prints "STEPS count", then "PASSED name" or "FAILED name: why"."""
+    command = ["timeout", str(CLIENT_SECONDS), *installs.command(installed, name), port]
+    dump.new(port, "client", "")
+    environment = {**os.environ, "NODE_PATH": str(installed / "node_modules"), "RUST_BACKTRACE": "0"}
+    # What a client generates there finds node_modules above it.
+    with tempfile.TemporaryDirectory(dir=installed) as scratch:
+        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        done = subprocess.run(command, cwd=scratch, env=environment, text=True, **streams)
+    said, passed = re.subn(r"^PASSED .*\n", "", done.stdout, flags=re.MULTILINE)
+    count = sum(map(int, re.findall(r"^STEPS (\d+)$", said, flags=re.MULTILINE)))
+    held = done.returncode == 0 and 0 < passed == count
+    return passed, count, "" if held else f"{said}exit status {done.returncode}"
 
 
-def run(name, server, servers, installed):
-    """Whether the client came to its end; what it said if it did not."""
+def run(name, server, servers, installed, options):
+    """Prints how a client ended, and returns the word for it."""
     port = str(server.sql_port())
-    if name == "pg_dump":
-        problem = dump.problem(port, str(servers[-1].sql_port()))
-    else:
-        python = name in ("asyncpg", "sqlalchemy")
-        program = [installed / "python/bin/python", HERE / f"first_{name}.py"] if python else ["node", HERE / f"first_{name}.js"]
-        environment = {**os.environ, "NODE_PATH": str(installed / "node_modules")}
-        done = subprocess.run([*program, port], env=environment, capture_output=True, text=True, timeout=CLIENT_SECONDS)
-        problem = "" if done.returncode == 0 else done.stdout + done.stderr
-    print(f"{'PASS' if not problem else 'FAILED':<8}{name} on {server.name}", flush=True)
+    try:
+        if name in DUMPS:
+            program = "pg_dump" if name == "pg_dump" else str((options.newest_bin or installs.newest_postgres(installed)) / "pg_dump")
+            name = dump.version(program)
+            passed, count, problem = dump.steps(program, port, str(servers[-1].sql_port()))
+        else:
+            passed, count, problem = steps(name, port, installed)
+    except installs.Missing as missing:
+        print(f"SKIPPED {name} on {server.name}: {missing}", flush=True)
+        return "SKIPPED"
+    end = "FAILED" if problem else "PASS"
+    print(f"{end:<8}{name} on {server.name}: {passed} of {count} steps", flush=True)
     if problem:
-        print(problem[-3000:], file=sys.stderr, flush=True)
-    return not problem
+        print(problem, file=sys.stderr, flush=True)
+    return end
 
 
 main()

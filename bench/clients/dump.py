@@ -73,7 +73,8 @@ INSERT INTO public.book (title, author) VALUES ('next', 3) RETURNING *;
 """
 ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
-# The server's version, a word that is new in each dump, and a setting of pg_dump 17 and later that version 15 does not have.
+# The only lines that may differ; they are left out before a dump is compared or restored. The server's version, a word that is new in
+# each dump, and a setting of pg_dump 17 and later that version 15 does not have.
 OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict|SET transaction_timeout) .*\n", re.MULTILINE)
 
 
@@ -93,24 +94,28 @@ def psql(port, database, script):
     return said("psql", port, "-d", database, "-X", "-q", "-A", "-v", "ON_ERROR_STOP=1", script=script)
 
 
-def dumped(port, database):
-    return OF_ONE_DUMP.sub("", said("pg_dump", port, database))
+def version(program):
+    return "pg_dump " + subprocess.check_output([program, "--version"], text=True).split()[2]
+
+
+def dumped(program, port, database):
+    return OF_ONE_DUMP.sub("", said(program, port, database))
 
 
 def new(port, database, script):
-    psql(port, "postgres", f"DROP DATABASE IF EXISTS {database};")
+    psql(port, "postgres", f"DROP DATABASE IF EXISTS {database} WITH (FORCE);")
     psql(port, "postgres", f"CREATE DATABASE {database};")
     psql(port, database, script)
 
 
-def go_round(first, servers):
+def go_round(program, first, servers):
     """A database of the server at the port `first` is restored into all of `servers`."""
     new(first, "dump_first", OBJECTS)
-    wanted = dumped(first, "dump_first")
+    wanted = dumped(program, first, "dump_first")
     answers = []
     for port in servers:
         new(port, "dump_restored", wanted)
-        again = dumped(port, "dump_restored")
+        again = dumped(program, port, "dump_restored")
         if again != wanted:
             lines = difflib.unified_diff(wanted.splitlines(), again.splitlines(), first, port, n=1, lineterm="")
             raise Wrong("dumps differ:\n" + "\n".join(lines))
@@ -119,13 +124,14 @@ def go_round(first, servers):
         raise Wrong("restored databases answer otherwise:\n" + "\n".join(answers))
 
 
-def problem(port, postgres):
-    """Nothing, or what went wrong between the server at `port` and the PostgreSQL at the other one."""
-    try:
-        for server in {port, postgres}:
-            psql(server, "postgres", ROLE)
-        for first in (port, postgres):
-            go_round(first, (port, postgres))
-    except Wrong as wrong:
-        return str(wrong)
-    return ""
+def steps(program, port, postgres):
+    """How many rounds held between the server at `port` and the PostgreSQL at the other one, of how many, and what went wrong."""
+    rounds, problems = {"from this server": port, "from PostgreSQL": postgres}, []
+    for name, first in rounds.items():
+        try:
+            for server in {port, postgres}:
+                psql(server, "postgres", ROLE)
+            go_round(program, first, (port, postgres))
+        except Wrong as wrong:
+            problems.append(f"FAILED {name}: {wrong}")
+    return len(rounds) - len(problems), len(rounds), "\n".join(problems)

@@ -1,4 +1,4 @@
-"""asyncpg: what it asks by itself, and the first statements of a program. The port is argv[1]; a failure is a traceback."""
+"""asyncpg: what it asks by itself, and the first statements of a program. The port is argv[1]."""
 
 import asyncio
 import datetime
@@ -6,8 +6,9 @@ import decimal
 import sys
 
 import asyncpg
+import steps
 
-WHERE = {"host": "127.0.0.1", "port": int(sys.argv[1]), "user": "postgres", "database": "postgres", "timeout": 20}
+WHERE = {"host": "127.0.0.1", "port": int(sys.argv[1]), "user": "postgres", "database": "client", "timeout": 20}
 BORN = datetime.date(1815, 12, 10)
 
 
@@ -49,19 +50,26 @@ async def types(connection):
     assert [tuple(row) for row in found] == [("asyncpg_people", b"r")], found
 
 
-async def main():
-    settings = {"application_name": "first", "search_path": "public", "jit": "off"}
-    connection = await asyncpg.connect(**WHERE, server_settings=settings)
+async def settings(connection):
     assert await connection.fetchval("SHOW application_name") == "first"
-    await statements(connection)
-    await transactions(connection)
-    await types(connection)
+
+
+async def drop(connection):
     await connection.execute("DROP TABLE asyncpg_people")
     await connection.close()
-    # A pool resets what it lends.
+
+
+async def pooled(_):
+    """A pool resets what it lends."""
     async with asyncpg.create_pool(**WHERE, min_size=1, max_size=2) as pool:
         for _ in range(3):
             assert await pool.fetchval("SELECT 1") == 1
 
 
-asyncio.run(main())
+def main():
+    wait = asyncio.new_event_loop().run_until_complete
+    connection = wait(asyncpg.connect(**WHERE, server_settings={"application_name": "first", "search_path": "public", "jit": "off"}))
+    steps.run([settings, statements, transactions, types, drop, pooled], connection, wait=wait)
+
+
+main()

@@ -1,9 +1,10 @@
 // Sequelize: authenticate, sync, create, paging, a transaction. The port is argv[2].
 const assert = require('node:assert');
 const { DataTypes, Op, Sequelize } = require('sequelize');
+const { run } = require('./steps');
 
 const where = { dialect: 'postgres', host: '127.0.0.1', port: Number(process.argv[2]), logging: false };
-const sequelize = new Sequelize('postgres', 'postgres', '', where);
+const sequelize = new Sequelize('client', 'postgres', '', where);
 
 const User = sequelize.define('User', {
   name: { type: DataTypes.STRING(40), allowNull: false, unique: true },
@@ -26,7 +27,6 @@ async function statements() {
   assert.deepStrictEqual([count, rows.length, rows[0].born], [6, 3, '1815-12-10']);
   const joined = await User.findOne({ where: { name: 'Ada' }, include: Note });
   assert.deepStrictEqual(joined.Notes.map((note) => note.text), ['first']);
-  // findOrCreate makes a function in PL/pgSQL, which FlareDB does not have.
   const made = await User.create({ name: 'u6', age: 6 });
   await made.update({ age: 7 });
   await User.upsert({ id: made.id, name: 'u6', age: 8 });
@@ -35,15 +35,19 @@ async function statements() {
   assert.strictEqual(await User.count(), 6);
 }
 
-async function main() {
-  await sequelize.authenticate();
-  await sequelize.sync({ force: true });
-  await sequelize.sync(); // Finds what is there.
-  await statements();
-  const columns = await sequelize.getQueryInterface().describeTable('seq_users');
-  assert.deepStrictEqual([columns.id.primaryKey, columns.name.type, columns.name.allowNull], [true, 'CHARACTER VARYING(40)', false]);
-  await sequelize.drop();
-  await sequelize.close();
-}
-
-main().catch((error) => { console.error(error); process.exit(1); });
+run({
+  authenticate: () => sequelize.authenticate(),
+  sync: () => sequelize.sync({ force: true }),
+  'sync finds what is there': () => sequelize.sync(),
+  statements,
+  async findOrCreate() {
+    // It makes a temporary function in PL/pgSQL.
+    for (const made of [true, false]) assert.strictEqual((await User.findOrCreate({ where: { name: 'Eve' } }))[1], made);
+  },
+  'sync with alter': () => sequelize.sync({ alter: true }),
+  async describeTable() {
+    const columns = await sequelize.getQueryInterface().describeTable('seq_users');
+    assert.deepStrictEqual([columns.id.primaryKey, columns.name.type, columns.name.allowNull], [true, 'CHARACTER VARYING(40)', false]);
+  },
+  drop: () => sequelize.drop(),
+});

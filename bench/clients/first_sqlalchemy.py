@@ -1,12 +1,14 @@
-"""SQLAlchemy with psycopg 3: create_all, insert, select, reflection, and Alembic's comparison. The port is argv[1]."""
+"""SQLAlchemy with psycopg 3: create_all, insert, select, reflection, and Alembic's comparison and operations. The port is argv[1]."""
 
 import datetime
 import decimal
 import sys
 
 import sqlalchemy as sa
+import steps
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
+from alembic.operations import Operations
 from sqlalchemy import orm
 
 
@@ -68,17 +70,34 @@ def reflection(engine):
     assert [column.name for column in table.columns] == list(columns)
 
 
-def main():
-    engine = sa.create_engine(f"postgresql+psycopg://postgres@127.0.0.1:{sys.argv[1]}/postgres?options=-c%20statement_timeout%3D60000")
-    Base.metadata.drop_all(engine)
-    Base.metadata.create_all(engine)
-    statements(engine)
-    reflection(engine)
+def alembic_comparison(engine):
     with engine.connect() as connection:
-        differences = compare_metadata(MigrationContext.configure(connection), Base.metadata)
-        ours = [difference for difference in differences if "sa_" in str(difference)]
-        assert ours == [], ours
-    Base.metadata.drop_all(engine)
+        steps.same(compare_metadata(MigrationContext.configure(connection), Base.metadata), [])
+
+
+def alembic_upgrade(engine):
+    with engine.begin() as connection:
+        context = MigrationContext.configure(connection)
+        op = Operations(context)
+        op.add_column("sa_book", sa.Column("pages", sa.Integer, nullable=False, server_default="1"))
+        op.alter_column("sa_book", "price", type_=sa.Numeric(12, 3), nullable=False)
+        op.create_unique_constraint("sa_once", "sa_book", ["title", "pages"])
+        steps.same(len(compare_metadata(context, Base.metadata)), 3)
+
+
+def alembic_downgrade(engine):
+    with engine.begin() as connection:
+        op = Operations(MigrationContext.configure(connection))
+        op.drop_constraint("sa_once", "sa_book")
+        op.alter_column("sa_book", "price", type_=sa.Numeric(10, 2), nullable=True)
+        op.drop_column("sa_book", "pages")
+    alembic_comparison(engine)
+
+
+def main():
+    engine = sa.create_engine(f"postgresql+psycopg://postgres@127.0.0.1:{sys.argv[1]}/client?options=-c%20statement_timeout%3D60000")
+    alembic = [alembic_comparison, alembic_upgrade, alembic_downgrade]
+    steps.run([Base.metadata.create_all, statements, reflection, *alembic, Base.metadata.drop_all], engine)
     engine.dispose()
 
 

@@ -2,6 +2,7 @@
 require('reflect-metadata');
 const assert = require('node:assert');
 const { DataSource, EntitySchema, MoreThan } = require('typeorm');
+const { run } = require('./steps');
 
 const Post = new EntitySchema({
   name: 'Post',
@@ -24,7 +25,7 @@ const Author = new EntitySchema({
 });
 
 const source = () => new DataSource({
-  type: 'postgres', host: '127.0.0.1', port: Number(process.argv[2]), username: 'postgres', database: 'postgres',
+  type: 'postgres', host: '127.0.0.1', port: Number(process.argv[2]), username: 'postgres', database: 'client',
   entities: [Post, Author], synchronize: true,
 });
 
@@ -44,15 +45,15 @@ async function statements(database) {
   assert.strictEqual(await posts.count(), 4);
 }
 
-async function main() {
-  const first = await source().initialize();
-  await statements(first);
-  await first.destroy();
-  const second = await source().initialize();
-  assert.strictEqual(await second.getRepository(Post).count(), 4); // Nothing was made anew.
-  await second.query('DROP TABLE orm_post');
-  await second.query('DROP TABLE orm_author');
-  await second.destroy();
-}
-
-main().catch((error) => { console.error(error); process.exit(1); });
+const [first, second] = [source(), source()];
+run({
+  synchronize: () => first.initialize(),
+  statements: () => statements(first),
+  async 'synchronize again'() {
+    await first.destroy();
+    await second.initialize();
+    assert.strictEqual(await second.getRepository(Post).count(), 4); // Nothing was made anew.
+  },
+  'nothing to migrate': async () => assert.deepStrictEqual((await second.driver.createSchemaBuilder().log()).upQueries, []),
+  drop: () => second.dropDatabase(),
+});

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """The test suites of public clients on PostgreSQL 15 and on FlareDB.
 
-    ./dev suites [--only SUITE,…] [--differences FILE] [--dir FOLDER] [--mirror BASE]
+    ./dev suites [--only SUITE,…] [--apps APP,…] [--app-seconds N] [--differences FILE] [--dir FOLDER] [--mirror BASE]
 
 Clients and suites, of pinned versions, are installed into a temporary folder (or into --dir, which is used again). Only tests that pass on
-PostgreSQL count. Each test has a time limit; what a failed one leaves in the server is dropped. It takes about half an hour.
+PostgreSQL count. Each test has a time limit; what a failed one leaves in the server is dropped. It takes about half an hour
+without Django.
 """
 
 import argparse
@@ -17,16 +18,16 @@ import re
 import subprocess
 import sys
 import tempfile
+import time
 
 HERE = pathlib.Path(__file__).parent.resolve()
 sys.path[:0] = [str(HERE.parent), str(HERE)]
 import leftovers  # noqa: E402
-from clients import SUITES  # noqa: E402
+from clients import SUITES, Django  # noqa: E402
 from servers import FlareDB, Postgres  # noqa: E402
 
-# Many times what any test takes on PostgreSQL, and what a whole suite takes.
+# Many times what any test takes on PostgreSQL.
 TEST_SECONDS = 30
-SUITE_SECONDS = 3600
 # pytest's exit statuses of a run that came to its end: all passed, some failed, none was left to run.
 ENDED = (0, 1, 5)
 
@@ -34,11 +35,14 @@ ENDED = (0, 1, 5)
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", default=",".join(SUITES), help="names, with commas between (%(default)s)")
+    parser.add_argument("--apps", default=",".join(Django.apps), help="Django's apps or dotted names of tests, with commas between")
+    parser.add_argument("--app-seconds", type=int, default=Django.seconds, help="the time limit of each of them (%(default)s)")
     parser.add_argument("--differences", type=pathlib.Path, help="the tests that fail only on FlareDB go there, with their reasons")
     parser.add_argument("--dir", type=pathlib.Path, help="where the clients and suites are kept")
     parser.add_argument("--mirror", default="https://github.com", help="URL or folder with the repositories OWNER/NAME (%(default)s)")
     options = parser.parse_args()
     options.only = options.only.split(",")
+    Django.apps, Django.seconds = options.apps.split(","), options.app_seconds
     if unknown := set(options.only) - set(SUITES):
         parser.error(f"unknown suites: {', '.join(sorted(unknown))}")
     return options
@@ -53,14 +57,14 @@ def outcomes(suite, server, folder):
     environment = {"SUITES_OUTCOMES": str(file), "SUITES_SECONDS": str(TEST_SECONDS), "SUITES_DSN": dsn, "PYTHONPATH": str(HERE)}
     environment = {**os.environ, **environment, **suite.environment(port)}
     for command in suite.commands(port):
-        lines = -1
+        lines, end = -1, time.monotonic() + suite.seconds
         # A test that ends its process is not begun again; those behind it are.
-        while lines < (lines := file.read_text().count("\n")):
+        while time.monotonic() < end and lines < (lines := file.read_text().count("\n")):
             leftovers.drop(dsn)
             suite.prepare(dsn)
             with log.open("a") as output, contextlib.suppress(subprocess.TimeoutExpired):
                 streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-                run = subprocess.run(command, cwd=suite.tests, env=environment, timeout=SUITE_SECONDS, **streams)
+                run = subprocess.run(command, cwd=suite.tests, env=environment, timeout=end - time.monotonic(), **streams)
                 if run.returncode in ENDED:
                     break
     if not file.stat().st_size:
@@ -84,11 +88,14 @@ def compare(suite, servers, folder, differences):
     for name in counted:
         outcome, reason = ours.get(name, ("missing", ""))
         if outcome != "passed":
-            reason = reason or "the process ended"
+            reason = reason or "the process ended, or its time did"
             # Numbers and names differ from test to test.
             reasons[re.sub(r"\d+", "N", reason.split("\n")[0])].append((name, reason))
     for tests in sorted(reasons.values(), key=len, reverse=True):
         differences.write(f"==== {suite.name}, {len(tests)} times: {tests[0][1]}\n" + "".join(f"  {name}\n" for name, _ in tests))
+    lost = collections.Counter(suite.part(name) for tests in reasons.values() for name, _ in tests)
+    for part, count in collections.Counter(filter(None, map(suite.part, counted))).items():
+        print(f"  {part}: {count - lost[part]} of {count}")
     failed = sum(map(len, reasons.values()))
     print(f"{suite.name} {suite.version}: {len(counted) - failed} of {len(counted)} tests that PostgreSQL passes", flush=True)
 

@@ -43,7 +43,9 @@ def cloned(folder, mirror, repository, tag):
 
 
 class Suite:
-    """`tests` is the folder in which `commands` run."""
+    """`tests` is the folder in which `commands` run. Each has `seconds` to end: many times what it takes on PostgreSQL."""
+
+    seconds = 3600
 
     def __init__(self, folder, mirror):
         folder.mkdir(parents=True, exist_ok=True)
@@ -54,6 +56,10 @@ class Suite:
 
     def prepare(self, dsn):
         pass
+
+    def part(self, test):
+        """The part of the suite that a test belongs to, if parts have figures of their own."""
+        return None
 
     def pytest(self, *options):
         return [[self.python, "-s", "-m", "pytest", "-p", "outcomes", "--cache-clear", "-q", "--tb=line", "--maxfail=0", *options]]
@@ -130,4 +136,30 @@ class Sqlalchemy(Suite):
         return self.pytest("-p", "extensions", "--dburi", url, "test/dialect/test_suite.py")
 
 
-SUITES = {suite.name: suite for suite in (Asyncpg, Psycopg, NodePostgres, Sqlalchemy)}
+class Django(Suite):
+    """The apps of its suite that test the ORM. Each is a run of its own, with its own databases."""
+
+    name, version, seconds = "django", "5.2.20", 600
+    apps = """basic lookup queries aggregation annotations expressions expressions_window db_functions bulk_create update delete
+        many_to_many model_fields constraints indexes introspection schema migrations transactions select_for_update
+        postgres_tests""".split()
+
+    def install(self, folder, mirror):
+        self.python = python(folder)
+        django = f"Django=={self.version}"
+        subprocess.run([self.python, "-m", "pip", "install", "--quiet", django], check=True)
+        return unpacked(folder, django, "tests") / "tests"
+
+    def environment(self, port):
+        return {"PGPORT": str(port)}
+
+    def part(self, test):
+        return test.split(".")[0]
+
+    def commands(self, port):
+        if unknown := [app for app in self.apps if not (self.tests / self.part(app)).is_dir()]:
+            raise SystemExit(f"django: unknown apps: {', '.join(unknown)}")
+        return [[self.python, "-B", "runtests.py", "--settings=django_settings", "--noinput", "--parallel=1", app] for app in self.apps]
+
+
+SUITES = {suite.name: suite for suite in (Asyncpg, Psycopg, NodePostgres, Sqlalchemy, Django)}

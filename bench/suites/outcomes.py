@@ -16,7 +16,7 @@ import pytest
 OUTCOMES = pathlib.Path(os.environ["SUITES_OUTCOMES"])
 DSN = os.environ["SUITES_DSN"]
 TEST_SECONDS = float(os.environ["SUITES_SECONDS"])
-REASON_LENGTH = 400
+REASON_LENGTH = 1000
 # The exit status of a process whose test ran out of time.
 OUT_OF_TIME = 99
 
@@ -37,8 +37,12 @@ def write(name, outcome, reason=""):
         file.write(json.dumps([plain(name), outcome, reason[:REASON_LENGTH]]) + "\n")
 
 
+def begun():
+    return {json.loads(line)[0] for line in OUTCOMES.read_text().splitlines()}
+
+
 def pytest_collection_modifyitems(items):
-    done = {json.loads(line)[0] for line in OUTCOMES.read_text().splitlines()}
+    done = begun()
     items[:] = [item for item in items if plain(item.nodeid) not in done]
 
 

@@ -29,6 +29,8 @@ pub enum Planted {
     IgnoreWriters,
     /// A row's parent is looked for and not locked: it may go before the row is committed.
     SkipParentLock,
+    /// CREATE TRIGGER does not wait for the writers of its table. Their rows commit later, and never fire the trigger.
+    TriggerWithoutLock,
 }
 
 /// The bug of a gateway, if it has one.

@@ -6,7 +6,7 @@ use rupg_sql::{
     nodes::{AlterTableCmd, AlterTableType, Node, ObjectType, RangeVar},
 };
 
-use crate::parsed::{not_yet, parse};
+use crate::parsed::{not_yet, parse, table_name as name};
 
 /// A table's schema, if one was said, and its name.
 pub type TableName = (Option<String>, String);
@@ -26,8 +26,10 @@ pub enum TableChange {
     Disinherit(TableName),
     /// SET SCHEMA.
     Move(String),
-    /// An action about PostgreSQL's storage or planner, such as SET STATISTICS, with its column. It has no effect here.
-    Hint(Option<String>),
+    /// An action about PostgreSQL's storage or planner, such as SET STATISTICS.
+    Hint(Hint),
+    /// ALTER INDEX … RENAME TO.
+    RenameIndex(String),
     /// ALTER COLUMN with the column's name.
     Column(String, ColumnChange),
     /// ALTER CONSTRAINT.
@@ -41,6 +43,26 @@ pub enum TableChange {
     },
     /// ENABLE or DISABLE TRIGGER, with the words before TRIGGER.
     Switch(Switched, &'static str),
+}
+
+/// The name of a storage parameter, and its value. RESET has no value.
+pub type Parameter = (String, Option<String>);
+
+/// An action about PostgreSQL's storage or planner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hint {
+    /// SET (…) or RESET (…).
+    Parameters(Vec<Parameter>),
+    /// SET STATISTICS of a column.
+    Statistics(String, i32),
+    /// SET STORAGE of a column.
+    Storage(String, String),
+    /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
+    Cluster(Option<String>),
+    /// `relreplident`, and the index of USING INDEX.
+    ReplicaIdentity(char, Option<String>),
+    /// Any other hint, with its column.
+    Other(Option<String>),
 }
 
 /// What ALTER COLUMN does.
@@ -81,6 +103,8 @@ pub struct TableAction {
     pub only: bool,
     /// What happens.
     pub change: TableChange,
+    /// The action as it was said, without the name of the table.
+    pub text: String,
 }
 
 /// A part of the statement.
@@ -124,6 +148,10 @@ impl AlterTable {
                 let change = TableChange::Move(alter.newschema.as_deref().unwrap_or_default().to_owned());
                 (alter.objectType, &alter.relation, alter.missing_ok, vec![Some(change)])
             }
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_INDEX => {
+                let change = TableChange::RenameIndex(rename.newname.as_deref().unwrap_or_default().to_owned());
+                (rename.renameType, &rename.relation, rename.missing_ok, vec![Some(change)])
+            }
             Node::AlterTableStmt(alter) => {
                 let read = |node: &Option<Node>| match node {
                     Some(Node::AlterTableCmd(command)) => change(command, alter.objtype, text),
@@ -137,19 +165,20 @@ impl AlterTable {
             ObjectType::OBJECT_TABLE => "ALTER TABLE",
             ObjectType::OBJECT_INDEX => "ALTER INDEX",
             ObjectType::OBJECT_MATVIEW => "ALTER MATERIALIZED VIEW",
+            ObjectType::OBJECT_SEQUENCE => "ALTER SEQUENCE",
             _ => return Ok(None),
         };
         let Some(table) = table.as_deref().filter(|_| changes.iter().any(Option::is_some)) else { return Ok(None) };
-        let step = |(change, text)| match change {
-            Some(change) => Step::Read(TableAction { table: name(table), if_exists, only: !table.inh, change }),
-            None => Step::Text(text),
+        let step = |(change, (head, text))| match change {
+            Some(change) => Step::Read(TableAction { table: name(table), if_exists, only: !table.inh, change, text }),
+            None => Step::Text(format!("{head} {text}")),
         };
         Ok(Some(AlterTable { tag, steps: changes.into_iter().zip(statements(text, table)?).map(step).collect() }))
     }
 }
 
-/// One statement for each action.
-fn statements(text: &str, table: &RangeVar) -> Result<Vec<String>> {
+/// The beginning of the statement, and the text of each action.
+fn statements<'a>(text: &'a str, table: &RangeVar) -> Result<Vec<(&'a str, String)>> {
     let (mut lexer, mut tokens) = (Lexer::new(text), Vec::new());
     while let Some(token) =
         Some(lexer.next_token()?).filter(|token| token.kind != 0 && Some(token.kind) != character(b';'))
@@ -169,7 +198,7 @@ fn statements(text: &str, table: &RangeVar) -> Result<Vec<String>> {
     let words = |tokens: &[std::ops::Range<usize>]| {
         tokens.first().zip(tokens.last()).map_or("", |(first, last)| &text[first.start..last.end])
     };
-    Ok(actions.map(|action| format!("{} {}", words(head), words(action))).collect())
+    Ok(actions.map(|action| (words(head), words(action).to_owned())).collect())
 }
 
 fn change(command: &AlterTableCmd, kind: ObjectType, text: &str) -> Result<Option<TableChange>> {
@@ -192,14 +221,6 @@ fn change(command: &AlterTableCmd, kind: ObjectType, text: &str) -> Result<Optio
         }
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => TableChange::Inherit(name(parent)),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => TableChange::Disinherit(name(parent)),
-        (T::AT_SetStatistics | T::AT_SetStorage | T::AT_SetCompression | T::AT_SetOptions | T::AT_ResetOptions, _) => {
-            TableChange::Hint(command.name.as_deref().filter(|_| !is_index).map(str::to_owned))
-        }
-        (T::AT_ResetRelOptions | T::AT_ClusterOn | T::AT_DropCluster | T::AT_DropOids | T::AT_SetUnLogged, _) => {
-            TableChange::Hint(None)
-        }
-        (T::AT_SetRelOptions, _) if is_index => TableChange::Hint(None),
-        (T::AT_SetTableSpace, _) if named() == "pg_default" => TableChange::Hint(None),
         (T::AT_SetIdentity, Some(Node::List(options))) => TableChange::Column(named(), identity(options)?),
         (T::AT_DropIdentity, _) => TableChange::Column(named(), ColumnChange::DropIdentity(command.missing_ok)),
         (T::AT_DropExpression, _) => TableChange::Column(named(), ColumnChange::DropExpression(command.missing_ok)),
@@ -217,8 +238,49 @@ fn change(command: &AlterTableCmd, kind: ObjectType, text: &str) -> Result<Optio
         (T::AT_DisableTrigAll, _) => TableChange::Switch(Switched::All, "DISABLE"),
         (T::AT_EnableTrigUser, _) => TableChange::Switch(Switched::User, "ENABLE"),
         (T::AT_DisableTrigUser, _) => TableChange::Switch(Switched::User, "DISABLE"),
-        _ => return Ok(None),
+        _ => return Ok(hint(command).map(TableChange::Hint)),
     }))
+}
+
+fn hint(command: &AlterTableCmd) -> Option<Hint> {
+    use AlterTableType as T;
+    let name = command.name.as_deref().map(str::to_owned);
+    let parameter = |said: &Node| {
+        let Node::DefElem(said) = said else { return None };
+        let value = match &said.arg {
+            Some(Node::Integer(number)) => number.to_string(),
+            Some(Node::Float(text) | Node::String(text)) => text.to_string(),
+            // A word that is not reserved, such as `off`.
+            Some(Node::TypeName(word)) if let [Some(Node::String(word))] = &word.names[..] => word.to_string(),
+            _ => "true".to_owned(),
+        };
+        let name = Vec::from_iter(said.defnamespace.as_deref().into_iter().chain(said.defname.as_deref())).join(".");
+        Some((name, (command.subtype == T::AT_SetRelOptions).then_some(value)))
+    };
+    Some(match (command.subtype, &command.def) {
+        (T::AT_SetRelOptions | T::AT_ResetRelOptions, Some(Node::List(said))) => {
+            Hint::Parameters(said.iter().flatten().filter_map(parameter).collect())
+        }
+        (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
+        (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(name?, storage.to_string()),
+        (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
+        (T::AT_ReplicaIdentity, Some(Node::ReplicaIdentityStmt(said))) => {
+            Hint::ReplicaIdentity(said.identity_type.into(), said.name.as_deref().map(str::to_owned))
+        }
+        (
+            T::AT_SetCompression
+            | T::AT_SetOptions
+            | T::AT_ResetOptions
+            | T::AT_DropOids
+            | T::AT_SetLogged
+            | T::AT_SetUnLogged,
+            _,
+        ) => Hint::Other(name),
+        (T::AT_SetTableSpace | T::AT_SetAccessMethod, _) if matches!(name.as_deref(), Some("pg_default" | "heap")) => {
+            Hint::Other(None)
+        }
+        _ => return None,
+    })
 }
 
 fn identity(said: &[Option<Node>]) -> Result<ColumnChange> {
@@ -235,10 +297,6 @@ fn identity(said: &[Option<Node>]) -> Result<ColumnChange> {
         }
     }
     Ok(ColumnChange::SetIdentity { always, options: options.join(" ") })
-}
-
-fn name(name: &RangeVar) -> TableName {
-    (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]

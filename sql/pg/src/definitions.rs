@@ -8,10 +8,7 @@ use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGE
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
-use rupg_sql::{
-    Lexer,
-    nodes::{Node, ObjectType},
-};
+use rupg_sql::Lexer;
 use rupg_types::Value;
 
 use crate::{
@@ -19,7 +16,7 @@ use crate::{
     display::{Display, tidied},
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
-    parsed::{parse, qualified, quoted},
+    parsed::{qualified, quoted},
     relations, session_types, types,
 };
 
@@ -536,41 +533,12 @@ impl Names {
         }
     }
 
-    /// A comment on a table or on one of its columns, as it is said after ALTER TABLE; `None` when what it is about has gone. Comments on other
-    /// things stay as they are.
-    pub fn restated_comment(&self, comment: &str, altered: &Altered) -> Result<Option<String>> {
-        let table = qualified(&altered.name.0, &altered.name.1);
-        let parsed = parse(comment)?.pop();
-        let Some(Node::CommentStmt(said)) = parsed.map(|parsed| parsed.node) else {
-            return Ok(Some(comment.to_owned()));
-        };
-        let text = said.comment.as_deref().map_or_else(|| "NULL".to_owned(), literal);
-        let last = match &said.object {
-            Some(Node::List(names)) => match names.last() {
-                Some(Some(Node::String(name))) => Some(&**name),
-                _ => None,
-            },
-            _ => None,
-        };
-        Ok(match (said.objtype, last) {
-            (ObjectType::OBJECT_TABLE, _) => Some(format!("COMMENT ON TABLE {table} IS {text}")),
-            (ObjectType::OBJECT_COLUMN, Some(column)) => {
-                let relation = self.catalog().relation(oid_of(altered.table));
-                let number = relation.and_then(|relation| relation.column_number(column));
-                let at = number.and_then(|number| usize::try_from(number - 1).ok());
-                let now = at.and_then(|at| altered.columns.get(at)).cloned().flatten();
-                now.map(|column| format!("COMMENT ON COLUMN {table}.{} IS {text}", quoted(&column)))
-            }
-            _ => Some(comment.to_owned()),
-        })
-    }
-
     /// Ids of the objects that are made of others of these which have another name in `now`.
     pub fn users_of_renamed(&self, changed: &[u32], now: &Names) -> Vec<u32> {
         let named = |object: Object| (object.schema, object.name);
         let is_renamed = |id: &u32| {
             self.object(*id).map(named) != now.object(*id).map(named)
-                || !now.columns_of_view(*id).starts_with(&self.columns_of_view(*id))
+                || now.columns_of_view(*id) != self.columns_of_view(*id)
         };
         let renamed: Vec<u32> = changed.iter().copied().filter(is_renamed).collect();
         let uses = |row: &&rupg_catalog::Depend| object_of(row.referenced.oid).is_some_and(|id| renamed.contains(&id));
@@ -605,6 +573,53 @@ pub fn with_new_name(text: &str, kind: ObjectKind, (old, new): (&str, &str)) -> 
         }
         before.push(word);
     }
+}
+
+/// A statement with the schemas of the relations, functions and types that it names. `parts` has their kinds, schemas and names.
+///
+/// The `rupg` crates do not show statements that write rows. So a rule is shown as it was said, and must need no search path.
+pub fn with_schemas(text: &str, parts: &[(ObjectKind, &str, &str)]) -> Result<String> {
+    let (mut lexer, mut before) = (Lexer::new(text), String::new());
+    // For each open parenthesis: a comma there separates relations.
+    let (mut out, mut copied, mut lists) = (String::new(), 0, vec![false]);
+    while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+        let (word, rest) = (&text[token.start..token.end], text[token.end..].trim_start());
+        let lower = word.to_ascii_lowercase();
+        let is_placed = |kind: ObjectKind| match (kind, before.as_str()) {
+            (ObjectKind::Function, before) => before != "." && rest.starts_with('('),
+            (ObjectKind::Type, before) => before == "::" || (before == "as" && rest.starts_with(')')),
+            (_, "," | "(") => lists.last() == Some(&true),
+            (_, before) => ["to", "into", "update", "from", "join", "using", "only"].contains(&before),
+        };
+        let is_it = |(kind, _, name): &&(ObjectKind, &str, &str)| {
+            (lower == *name || word == format!("\"{name}\"")) && is_placed(*kind)
+        };
+        if let Some((_, schema, _)) = parts.iter().find(is_it).filter(|_| !rest.starts_with('.')) {
+            out.extend([&text[copied..token.start], &quoted(schema), "."]);
+            copied = token.start;
+        }
+        match (lower.as_str(), lists.last_mut()) {
+            ("(", _) => lists.push(matches!(before.as_str(), "from" | "join")),
+            (")", _) => drop(lists.pop()),
+            ("from" | "using", Some(list)) => *list = true,
+            ("select" | "where" | "by" | "returning" | ";", Some(list)) => *list = false,
+            _ => {}
+        }
+        before = lower;
+    }
+    Ok(out + &text[copied..])
+}
+
+/// A statement about a function without its body, if the body is a string. Such a body is not read before the function runs.
+pub fn without_body(text: &str) -> String {
+    let (mut lexer, mut before) = (Lexer::new(text), 0);
+    while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
+        if (before, token.kind) == (rupg_sql::token::AS, rupg_sql::token::SCONST) {
+            return format!("{} {}", &text[..token.start], &text[token.end..]);
+        }
+        before = token.kind;
+    }
+    text.to_owned()
 }
 
 /// The statement is COMMENT ON.

@@ -121,20 +121,17 @@ pub(crate) struct Running {
 }
 
 impl<'a> Here<'a> {
-    /// For what needs neither names nor rows.
-    pub(crate) fn alone(facts: &'a Facts) -> Self {
-        Here::with_types(facts, types::names(facts.database_id))
-    }
-    /// The same for values of a type.
+    /// For values of a type, which need neither names nor rows.
     pub(crate) fn about(facts: &'a Facts, oid: u32) -> Self {
-        Here::with_types(facts, types::names_of(oid))
-    }
-    fn with_types(facts: &'a Facts, names: Option<Arc<Names>>) -> Self {
         types::use_learned();
+        Here::knowing(facts, Known::Types(types::names_of(oid)))
+    }
+
+    fn knowing(facts: &'a Facts, names: Known<'a>) -> Self {
         facts.user.authority.iter().for_each(|authority| authority.role_names().install());
         Here {
             facts,
-            names: Known::Types(names),
+            names,
             host: &NoHost,
             tables: None,
             zone: OnceCell::new(),
@@ -145,7 +142,7 @@ impl<'a> Here<'a> {
     }
     /// For analysis.
     pub(crate) fn naming(facts: &'a Facts, names: &'a Names) -> Self {
-        let here = Here { names: Known::Lent(names), ..Here::alone(facts) };
+        let here = Here::knowing(facts, Known::Lent(names));
         // Types and functions are kept by thread: what another statement has left there goes.
         types::use_names(names);
         own::register();

@@ -35,6 +35,7 @@ pub mod alter_table;
 mod analysis;
 pub mod authority;
 mod calls;
+pub mod comment;
 pub mod computation;
 pub mod copy;
 pub mod cursor;

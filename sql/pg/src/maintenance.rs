@@ -1,9 +1,9 @@
 //! VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT: what they are about.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{Node, RangeVar, ReindexObjectType};
+use rupg_sql::nodes::{Node,  ReindexObjectType};
 
-use crate::parsed::parse;
+use crate::parsed::{parse, table_name as name};
 
 /// A relation's schema, if one was said, and its name.
 pub type RelationName = (Option<String>, String);
@@ -30,10 +30,6 @@ pub struct Maintenance {
     pub kept: Vec<Kept>,
     /// ANALYZE, or VACUUM with that option.
     pub analyzes: bool,
-}
-
-fn name(relation: &RangeVar) -> RelationName {
-    (relation.schemaname.as_deref().map(str::to_owned), relation.relname.as_deref().unwrap_or_default().to_owned())
 }
 
 /// The tables of VACUUM and ANALYZE.
@@ -76,10 +72,12 @@ impl Maintenance {
             Node::ReindexStmt(reindex) => {
                 let relation = reindex.relation.as_deref().map(name).unwrap_or_default();
                 let schema = reindex.name.as_deref().unwrap_or_default().to_owned();
+                let is_concurrent = |option: &Node| matches!(option, Node::DefElem(said) if said.defname.as_deref() == Some("concurrently"));
+                let alone = reindex.params.iter().flatten().any(is_concurrent).then_some("REINDEX CONCURRENTLY");
                 match reindex.kind {
-                    ReindexObjectType::REINDEX_OBJECT_INDEX => said("REINDEX", None, vec![Kept::Index(relation)]),
+                    ReindexObjectType::REINDEX_OBJECT_INDEX => said("REINDEX", alone, vec![Kept::Index(relation)]),
                     ReindexObjectType::REINDEX_OBJECT_TABLE => {
-                        said("REINDEX", None, vec![Kept::Table(relation, Vec::new())])
+                        said("REINDEX", alone, vec![Kept::Table(relation, Vec::new())])
                     }
                     ReindexObjectType::REINDEX_OBJECT_SCHEMA => {
                         said("REINDEX", Some("REINDEX SCHEMA"), vec![Kept::Schema(schema)])

@@ -3,14 +3,11 @@
 use rupg_common::Result;
 use rupg_sql::{
     Lexer,
-    nodes::{Node, ObjectType, RangeVar},
+    nodes::{Node, RangeVar},
     token,
 };
 
-use crate::{
-    alter_table::TableName,
-    parsed::{Parsed, parse},
-};
+use crate::{alter_table::TableName, parsed::parse};
 
 /// REFRESH MATERIALIZED VIEW.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,28 +40,9 @@ pub fn split(text: &str) -> Option<(&str, &str)> {
     let mut lexer = Lexer::new(text);
     let mut next = || lexer.next_token().ok();
     let first = next()?;
-    let mut kind = next()?;
-    if first.kind == token::COMMENT && kind.kind == token::ON {
-        kind = next()?;
-    }
+    let kind = next()?;
     let view = next().filter(|view| kind.kind == token::MATERIALIZED && view.kind == token::VIEW)?;
     Some((&text[first.start..first.end], &text[view.end..]))
-}
-
-impl Parsed {
-    /// The table that COMMENT ON TABLE names; `None` for any other statement.
-    pub fn commented_table(&self) -> Option<TableName> {
-        let Node::CommentStmt(comment) = &self.node else { return None };
-        let Some(Node::List(parts)) = comment.object.as_ref().filter(|_| comment.objtype == ObjectType::OBJECT_TABLE)
-        else {
-            return None;
-        };
-        let part =
-            |part: &Option<Node>| if let Some(Node::String(name)) = part { Some(name.to_string()) } else { None };
-        let mut parts: Vec<String> = parts.iter().filter_map(part).collect();
-        let name = parts.pop()?;
-        Some((parts.pop(), name))
-    }
 }
 
 #[cfg(test)]
@@ -74,7 +52,6 @@ mod tests {
     #[test]
     fn statements_are_told_apart() {
         assert_eq!(split("Create /* a */ materialized view m as select 1"), Some(("Create", " m as select 1")));
-        assert_eq!(split("comment on materialized view m is 'x'"), Some(("comment", " m is 'x'")));
         assert_eq!(split("create view materialized as select 1"), None);
         let refresh =
             |text: &str| Refresh::parse(text).unwrap().map(|said| (said.name, said.concurrently, said.with_data));
@@ -82,8 +59,5 @@ mod tests {
         let concurrently = "REFRESH MATERIALIZED VIEW CONCURRENTLY s.\"a  B\";";
         assert_eq!(refresh(concurrently), Some((name(Some("s"), "a  B"), true, true)));
         assert_eq!(refresh("refresh materialized view m with no data"), Some((name(None, "m"), false, false)));
-        let table = |text: &str| parse(text).unwrap()[0].commented_table();
-        assert_eq!(table("comment on table s.t is null"), Some(name(Some("s"), "t")));
-        assert_eq!(table("comment on view s.t is null"), None);
     }
 }

@@ -77,42 +77,45 @@ impl Parsed {
 
     /// The statement makes, replaces or comments on one object, and changes no object that it does not name.
     pub fn stands_alone(&self) -> bool {
-        use rupg_sql::nodes::ObjectType;
         match &self.node {
-            Node::CommentStmt(comment) => matches!(
-                comment.objtype,
-                ObjectType::OBJECT_TABLE
-                    | ObjectType::OBJECT_COLUMN
-                    | ObjectType::OBJECT_VIEW
-                    | ObjectType::OBJECT_FUNCTION
-            ),
-            node => matches!(
-                node,
-                Node::ViewStmt(_)
-                    | Node::CreateFunctionStmt(_)
-                    | Node::CreateTrigStmt(_)
-                    | Node::CreateSchemaStmt(_)
-                    | Node::CreateEnumStmt(_)
-                    | Node::AlterEnumStmt(_)
-            ),
+            // A view with more columns changes what `*` means in other views.
+            Node::ViewStmt(view) => !view.replace,
+            Node::DropStmt(_) | Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
+            _ => true,
         }
     }
 
-    /// The statement drops views, routines or triggers, without CASCADE.
-    pub fn drops_only_named(&self) -> bool {
-        use rupg_sql::nodes::{DropBehavior, ObjectType};
-        let kinds = [
-            ObjectType::OBJECT_VIEW,
-            ObjectType::OBJECT_FUNCTION,
-            ObjectType::OBJECT_PROCEDURE,
-            ObjectType::OBJECT_TRIGGER,
-        ];
-        matches!(&self.node, Node::DropStmt(drop) if drop.behavior != DropBehavior::DROP_CASCADE && kinds.contains(&drop.removeType))
+    /// The relation of the trigger or rule that the statement makes or drops.
+    pub fn triggered_table(&self) -> Option<(Option<String>, String)> {
+        use rupg_sql::nodes::ObjectType;
+        match &self.node {
+            Node::CreateTrigStmt(create) => create.relation.as_deref().map(table_name),
+            Node::RuleStmt(create) => create.relation.as_deref().map(table_name),
+            Node::DropStmt(drop) if matches!(drop.removeType, ObjectType::OBJECT_TRIGGER | ObjectType::OBJECT_RULE) => {
+                let Some(Some(Node::List(parts))) = drop.objects.first() else { return None };
+                let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };
+                let mut parts = parts.iter().flatten().rev().skip(1).filter_map(name);
+                parts.next().map(|table| (parts.next(), table))
+            }
+            _ => None,
+        }
     }
 
-    /// ALTER TYPE … RENAME VALUE.
-    pub fn renames_label(&self) -> bool {
-        matches!(&self.node, Node::AlterEnumStmt(alter) if alter.oldVal.is_some())
+    /// The statement drops or renames schemas.
+    pub fn changes_schemas(&self) -> bool {
+        use rupg_sql::nodes::ObjectType;
+        match &self.node {
+            Node::DropStmt(drop) => drop.removeType == ObjectType::OBJECT_SCHEMA,
+            Node::RenameStmt(rename) => rename.renameType == ObjectType::OBJECT_SCHEMA,
+            _ => false,
+        }
+    }
+
+    /// The type, the old label and the new label of ALTER TYPE … RENAME VALUE.
+    pub fn renamed_label(&self) -> Option<(&str, &str, &str)> {
+        let Node::AlterEnumStmt(alter) = &self.node else { return None };
+        let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
+        Some((name, alter.oldVal.as_deref()?, alter.newVal.as_deref()?))
     }
 
     /// What it does.
@@ -144,6 +147,11 @@ pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
             return Some((*number, token.start));
         }
     }
+}
+
+/// A relation's schema, if one was said, and its name.
+pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, String) {
+    (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
 }
 
 /// 0A000.

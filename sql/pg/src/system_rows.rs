@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// The rows of one of PostgreSQL's own tables, with the objects of `names`, as columns of these names and types. `None` for a table that only
-/// the server can fill.
-pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)]) -> Result<Option<Rows>> {
+/// the server can fill. `of_users`: only the rows whose first column has the oid of a user's object.
+pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
         // Who may do what is not asked there.
@@ -25,7 +25,10 @@ pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)]) -> Result<Op
     };
     let list: Vec<String> = columns.iter().map(column).collect();
     let own = if known.column("oid").is_some() { "oid" } else { "0" };
-    let text = format!("SELECT {}, {own} FROM pg_catalog.{table}", list.join(", "));
+    let first = columns.first().filter(|_| of_users);
+    let condition =
+        first.map_or_else(String::new, |(name, _)| format!(" WHERE {name}::oid >= {}", crate::oids::oid_of(0)));
+    let text = format!("SELECT {}, {own} FROM pg_catalog.{table}{condition}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
     let facts = Facts::default();
     let here = Here::naming(&facts, names);

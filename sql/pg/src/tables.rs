@@ -101,7 +101,7 @@ impl Names {
         Ok(())
     }
 
-    /// Adds a constraint of a table, which comments may speak of; `expr` is its condition.
+    /// Adds a CHECK of a table; `expr` is its condition.
     pub fn add_constraint(
         &mut self,
         (schema, table): (&str, &str),

@@ -133,15 +133,22 @@ pub fn all() -> impl Iterator<Item = &'static TypeRow> {
     builtin::types().iter().filter(|row| row.kind != b'c' && !fifteen::later_type(row.oid))
 }
 
+/// Has this thread know a type. The change from a statement's types to all learned types costs time for each of them.
+fn use_learned_for(oid: u32) {
+    if oid >= rupg_catalog::FIRST_NORMAL_OID {
+        use_learned();
+    }
+}
+
 /// A type's row.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
-    use_learned();
+    use_learned_for(oid);
     builtin::type_by_oid(oid).filter(|row| !fifteen::later_type(row.oid))
 }
 
 /// The type below a domain, and below domains over domains, with its modifier; any other type itself.
 pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
-    use_learned();
+    use_learned_for(oid);
     let mut below = (oid, type_mod);
     while let Some(domain) =
         builtin::type_by_oid(below.0).filter(|row| row.kind == b'd' && base_type::exactly(row.oid).is_none())
@@ -158,26 +165,26 @@ pub fn is_domain(oid: u32) -> bool {
 
 /// True for a base type of an extension, and for a domain over such a type.
 pub fn is_of_extension(oid: u32) -> bool {
-    use_learned();
+    use_learned_for(oid);
     base_type::below(oid).is_some()
 }
 
 /// An array type, of a table's rows too.
 pub fn is_array(oid: u32) -> bool {
-    use_learned();
+    use_learned_for(oid);
     builtin::type_by_oid(oid).is_some_and(|row| row.category == b'A')
 }
 
 /// The multirange that a range comes with, or an array of it.
 pub fn is_multirange(oid: u32) -> bool {
-    use_learned();
+    use_learned_for(oid);
     let element = builtin::type_by_oid(oid).map_or(0, |row| if row.category == b'A' { row.elem } else { oid });
     builtin::type_by_oid(element).is_some_and(|row| row.kind == b'm')
 }
 
 /// The name that messages show: `character varying`, `integer[]`.
 pub fn shown(oid: u32) -> String {
-    use_learned();
+    use_learned_for(oid);
     rupg_analyze::types::name(oid)
 }
 

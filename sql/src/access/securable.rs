@@ -211,7 +211,7 @@ impl CatalogSnapshot {
             let table = self.by_id(id).map(|table| Securable::table(table));
             return table
                 .or_else(|| self.sequence(id).map(|known| Securable::sequence(known)))
-                .or_else(|| self.tables().find_map(index));
+                .or_else(|| self.table_with(oid).and_then(index));
         }
         let builtin = |class, name| Securable::new(class, oid, Some(PG_CATALOG), name);
         let language =

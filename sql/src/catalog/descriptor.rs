@@ -59,6 +59,12 @@ pub enum Identity {
 }
 
 impl ColumnDescriptor {
+    /// The default, if it calls `nextval` within an expression or for a type that is no integer. Only the row engine computes it.
+    pub fn drawing_default(&self) -> Option<&str> {
+        let calls = |text: &&str| text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"nextval("));
+        self.default.as_deref().filter(|_| self.sequence.is_none()).filter(calls)
+    }
+
     /// A column that may be NULL, without a default.
     pub fn new(id: u32, name: impl Into<String>, column_type: ColumnType) -> Self {
         ColumnDescriptor {
@@ -161,6 +167,11 @@ pub struct IndexDescriptor {
 }
 
 impl IndexDescriptor {
+    /// Its keys are these columns, in any order.
+    pub fn is_over(&self, columns: &[usize]) -> bool {
+        self.columns.len() == columns.len() && columns.iter().all(|at| self.columns.iter().any(|own| own.at == *at))
+    }
+
     /// The columns that it names: its keys, then those that it includes.
     pub fn positions(&self) -> impl Iterator<Item = usize> {
         self.columns.iter().map(|column| column.at).chain(self.included.iter().copied())
@@ -222,6 +233,17 @@ pub struct SpecialIndex {
 }
 
 impl SpecialIndex {
+    /// The access method.
+    pub fn method(&self) -> &str {
+        self.definition.split_once(" USING ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or("btree")
+    }
+
+    /// The columns of INCLUDE, quoted as in a statement.
+    pub fn included(&self) -> impl Iterator<Item = &str> {
+        let list = self.definition.split_once(") INCLUDE (").and_then(|(_, rest)| rest.split(')').next());
+        list.into_iter().flat_map(|list| list.split(',')).map(str::trim)
+    }
+
     /// The index is in its table what `other` is in another table.
     pub fn is_like(&self, other: &SpecialIndex) -> bool {
         (self.unique, self.entries, &self.keys, &self.predicate)
@@ -284,7 +306,7 @@ impl TableDescriptor {
             family: Family::default(),
         }
     }
-    /// Its expressions: of columns, constraints and indexes.
+    /// Its expressions: of columns, constraints, indexes and partitions.
     pub fn expressions(&self) -> impl Iterator<Item = &str> {
         let columns = self.columns.iter().flat_map(|column| column.default.iter().chain(&column.generated));
         let checks = self.checks.iter().map(|check| &check.expr);
@@ -292,7 +314,9 @@ impl TableDescriptor {
             .special_indexes
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
-        columns.chain(checks).chain(keys).map(String::as_str)
+        let partitions =
+            self.family.partitioned_by.iter().chain(self.family.partition.iter().map(|own| &own.constraint));
+        columns.chain(checks).chain(keys).chain(partitions).map(String::as_str)
     }
     /// The table with only these columns, by their positions: what names the others is gone. The key has to be among them, or set anew.
     pub fn with_columns(mut self, kept: &[usize]) -> TableDescriptor {
@@ -354,6 +378,24 @@ impl TableDescriptor {
     pub fn checks_new_rows(&self) -> bool {
         !self.foreign_keys.is_empty() || self.indexes.iter().any(IndexDescriptor::is_deferrable)
     }
+    /// The id of the index that makes these columns unique at any moment.
+    pub fn unique_index(&self, columns: &[usize]) -> Option<u32> {
+        if self.primary_key.is_some()
+            && self.key.len() == columns.len()
+            && columns.iter().all(|at| self.key.contains(at))
+        {
+            return Some(PRIMARY_INDEX);
+        }
+        self.public_indexes().find(|index| index.is_strict() && index.is_over(columns)).map(|index| index.id)
+    }
+
+    /// The ids of its secondary indexes, checks and foreign keys.
+    pub fn member_ids(&self) -> impl Iterator<Item = u32> {
+        let indexes =
+            self.indexes.iter().map(|index| index.id).chain(self.special_indexes.iter().map(|index| index.id));
+        indexes.chain(self.checks.iter().map(|check| check.id)).chain(self.foreign_keys.iter().map(|key| key.id))
+    }
+
     /// The names of the table and of its indexes.
     pub fn relation_names(&self) -> impl Iterator<Item = &String> {
         let indexes =

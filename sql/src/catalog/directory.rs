@@ -19,6 +19,8 @@ pub(super) enum Heading {
     Kind(u8),
     /// The id of a table, a sequence or an object.
     MadeOf(u32),
+    /// The id of an index or a constraint.
+    Member(u32),
 }
 
 /// The letter may stand in a name without quotes.
@@ -46,11 +48,12 @@ impl Heading {
 
     /// A table is also found by the names of its indexes and foreign keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
-        table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name)).map(|name| Self::name(name))
+        let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
+        names.map(|name| Self::name(name)).chain(table.member_ids().map(Heading::Member))
     }
 
     pub(super) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {
-        let names = [&object.name].into_iter().chain(&object.others).filter(|_| object.kind != ObjectKind::Note);
+        let names = object.others.iter().filter(|_| object.kind != ObjectKind::Note).chain([&object.name]);
         let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
         names.map(|name| Self::name(name)).chain(parts.map(|id| Heading::MadeOf(*id))).chain([Self::kind(object.kind)])
     }

@@ -10,12 +10,12 @@
 
 use prost::Message;
 
-use super::callable::Callable;
+use super::{annotation::Annotations, callable::Callable};
 
 /// How a table stands to the rest of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Family {
-    /// Ids of the tables with a FOREIGN KEY that references it; itself if it does.
+    /// Ids of the tables with a FOREIGN KEY that references it, or a partitioned table above it; itself if it does.
     pub referrers: Vec<u32>,
     /// Ids of the tables that it inherits from, in their order. A partition has one.
     pub parents: Vec<u32>,
@@ -31,6 +31,8 @@ pub struct Family {
     pub keys_disabled: bool,
     /// ON COMMIT of a temporary table.
     pub on_commit: OnCommit,
+    /// What changes none of its rows.
+    pub annotations: Annotations,
     /// What its expressions may call. The snapshot that has the table says it, the table's record does not.
     pub callable: Callable,
 }
@@ -58,10 +60,10 @@ pub struct Partition {
 impl Family {
     /// The rows of the table are the same, and in the same tables.
     pub fn has_same_rows(&self, other: &Family) -> bool {
-        let (referrers, callable) = (self.referrers.clone(), self.callable.clone());
-        let Family { materialized, keys_disabled, .. } = *self;
-        *self == Family { referrers, callable, materialized, keys_disabled, ..other.clone() }
+        (&self.parents, &self.children, &self.partitioned_by, &self.partition)
+            == (&other.parents, &other.children, &other.partitioned_by, &other.partition)
     }
+
     /// Its rows are not only those that are kept under its own storage id.
     pub fn has_others_rows(&self) -> bool {
         self.partitioned_by.is_some() || !self.children.is_empty()
@@ -87,6 +89,8 @@ pub(super) struct FamilyRecord {
     keys_disabled: bool,
     #[prost(enumeration = "OnCommit", tag = "8")]
     on_commit: i32,
+    #[prost(btree_map = "uint64, string", tag = "9")]
+    annotations: Annotations,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -108,6 +112,7 @@ impl From<&Family> for FamilyRecord {
             materialized,
             keys_disabled,
             on_commit,
+            annotations,
             callable: _,
         } = family.clone();
         let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
@@ -120,6 +125,7 @@ impl From<&Family> for FamilyRecord {
             materialized,
             keys_disabled,
             on_commit: on_commit.into(),
+            annotations,
         }
     }
 }
@@ -128,7 +134,15 @@ impl From<FamilyRecord> for Family {
     fn from(record: FamilyRecord) -> Self {
         let on_commit = record.on_commit();
         let FamilyRecord {
-            parents, children, partitioned_by, partition, referrers, materialized, keys_disabled, ..
+            parents,
+            children,
+            partitioned_by,
+            partition,
+            referrers,
+            materialized,
+            keys_disabled,
+            annotations,
+            ..
         } = record;
         let partition = partition.map(|PartitionRecord { bound, constraint }| Partition { bound, constraint });
         let callable = Callable::default();
@@ -141,6 +155,7 @@ impl From<FamilyRecord> for Family {
             materialized,
             keys_disabled,
             on_commit,
+            annotations,
             callable,
         }
     }

@@ -36,6 +36,8 @@ pub struct ForeignKeyDescriptor {
     pub on_update: Action,
     /// When a referenced row goes.
     pub on_delete: Action,
+    /// The list of ON DELETE SET NULL or SET DEFAULT, as places in `columns`. Empty: all of them.
+    pub set_on_delete: Vec<usize>,
     /// When it is checked.
     pub deferral: Deferral,
     /// The rows that were there when it came keep it, too.
@@ -111,6 +113,14 @@ impl Deferral {
 }
 
 impl ForeignKeyDescriptor {
+    /// The positions of the columns that an action sets, after the parent was deleted or updated.
+    pub fn set_by(&self, deleted: bool) -> Vec<usize> {
+        match deleted && !self.set_on_delete.is_empty() {
+            true => self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect(),
+            false => self.columns.clone(),
+        }
+    }
+
     /// SET CONSTRAINTS may say when it is checked.
     pub fn is_deferrable(&self) -> bool {
         self.deferral != Deferral::Never
@@ -119,7 +129,15 @@ impl ForeignKeyDescriptor {
     /// The constraint says of the table `own` what `other` says of the table `others`.
     pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
         let rules = |key: &Self| {
-            (key.parent, key.referenced.clone(), key.match_full, key.on_update, key.on_delete, key.deferral)
+            (
+                key.parent,
+                key.referenced.clone(),
+                key.match_full,
+                key.on_update,
+                key.on_delete,
+                key.set_on_delete.clone(),
+                key.deferral,
+            )
         };
         rules(self) == rules(other) && names(own, &self.columns) == names(others, &other.columns)
     }
@@ -140,6 +158,9 @@ impl ForeignKeyDescriptor {
             if action != Action::NoAction {
                 text.push_str(&format!(" ON {event} {}", action.words()));
             }
+        }
+        if !self.set_on_delete.is_empty() {
+            text.push_str(&format!(" ({})", names(child, &self.set_by(true))));
         }
         text.push_str(self.deferral.words());
         if !self.validated {
@@ -179,6 +200,8 @@ pub(super) struct ForeignKeyRecord {
     deferral: u32,
     #[prost(bool, tag = "11")]
     validated: bool,
+    #[prost(uint32, repeated, tag = "12")]
+    set_on_delete: Vec<u32>,
 }
 
 const DEFERRALS: [Deferral; 3] = [Deferral::Never, Deferral::Immediate, Deferral::Deferred];
@@ -198,6 +221,7 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
             on_delete: key.on_delete.number() as u32,
             deferral: key.deferral.number(),
             validated: key.validated,
+            set_on_delete: numbers(&key.set_on_delete),
         }
     }
 }
@@ -223,6 +247,7 @@ impl ForeignKeyRecord {
             on_delete: action(self.on_delete)?,
             deferral: Deferral::numbered(self.deferral).ok_or_else(corrupt)?,
             validated: self.validated,
+            set_on_delete: self.set_on_delete.into_iter().map(|place| place as usize).collect(),
         })
     }
 }

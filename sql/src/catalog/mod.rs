@@ -12,6 +12,7 @@
 //! current one.
 
 pub mod acl;
+pub mod annotation;
 pub mod callable;
 pub mod changes;
 pub mod database;
@@ -25,6 +26,7 @@ pub mod ids;
 mod journal;
 pub mod learned;
 pub mod lease;
+pub mod links;
 pub mod object;
 pub mod protection;
 pub mod record;

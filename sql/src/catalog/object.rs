@@ -43,7 +43,7 @@ pub struct ObjectDescriptor {
 impl ObjectDescriptor {
     /// It says that something every database has is gone: the schema `public`.
     pub fn is_gone(&self) -> bool {
-        self.statements.is_empty()
+        self.kind == ObjectKind::Schema && self.statements.is_empty()
     }
     /// It is a part of the table: its trigger, its rule, what is said of it.
     pub fn goes_with(&self, table: u32) -> bool {

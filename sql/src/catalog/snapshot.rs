@@ -228,6 +228,12 @@ impl CatalogSnapshot {
     pub fn by_id(&self, id: u32) -> Option<&Table> {
         self.by_id.get(&id)
     }
+    /// The table that an oid belongs to: as the table's own oid, or as that of an index or a constraint.
+    pub fn table_with(&self, oid: u32) -> Option<&Table> {
+        let id = pg::oids::table_of(oid)?;
+        self.by_id(id).or_else(|| self.by_id(self.directory.under(Heading::Member(id)).next()?))
+    }
+
     /// All tables, by schema and name.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.tables.values()
@@ -407,34 +413,6 @@ impl CatalogSnapshot {
     pub fn has_rules(&self, table: u32) -> bool {
         self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
     }
-    /// The table that one is a partition of.
-    pub fn partitioned(&self, table: u32) -> Option<&Table> {
-        let family = &self.by_id(table)?.family;
-        family.partition.as_ref().and_then(|_| self.by_id(*family.parents.first()?))
-    }
-    /// The tables whose columns and constraints follow those of a table: its partitions, those that inherit from it, and theirs. Itself first.
-    pub fn descendants(&self, table: u32) -> Vec<&Table> {
-        let mut found: Vec<&Table> = self.by_id(table).into_iter().collect();
-        let mut at = 0;
-        while let Some(table) = found.get(at).copied() {
-            at += 1;
-            for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
-                if !found.iter().any(|known| known.id == child.id) {
-                    found.push(child);
-                }
-            }
-        }
-        found
-    }
-    /// The foreign key of a partitioned table that a partition's foreign key stems from.
-    pub fn inherited_key(
-        &self,
-        table: &TableDescriptor,
-        key: &ForeignKeyDescriptor,
-    ) -> Option<(&Table, &ForeignKeyDescriptor)> {
-        let parent = self.partitioned(table.id)?;
-        Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
-    }
     /// The object ids of the type with this oid and of the types that it is made of. A built-in type has none.
     pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
         let (mut next, mut parts) = (Vec::from_iter(pg::oids::object_of(oid)), BTreeSet::new());
@@ -454,6 +432,7 @@ impl CatalogSnapshot {
         self.has_triggers(table.id)
             || table.columns.iter().any(|column| {
                 column.generated.is_some()
+                    || column.drawing_default().is_some()
                     || self.has_domain(column.column_type.pg_type.oid())
                     || column.default.as_ref().is_some_and(|default| table.family.callable.has_users(default))
             })
@@ -468,13 +447,15 @@ impl CatalogSnapshot {
             if self.computes_rows(id) {
                 return true;
             }
-            let acts = |key: &ForeignKeyDescriptor| {
-                let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
-                key.parent == id && (is_action(key.on_update) || is_action(key.on_delete))
-            };
-            let children = self.by_id(id).into_iter().flat_map(|table| &table.family.referrers);
-            let children = children.filter_map(|child| self.by_id(*child));
-            next.extend(children.filter(|child| child.foreign_keys.iter().any(acts)).map(|child| child.id));
+            let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
+            let keys = self.by_id(id).into_iter().flat_map(|table| self.keys_on(table));
+            for (child, _) in keys.filter(|(_, key)| is_action(key.on_update) || is_action(key.on_delete)) {
+                // The action may move rows to another partition.
+                if child.family.partitioned_by.is_some() {
+                    return true;
+                }
+                next.push(child.id);
+            }
         }
         false
     }
@@ -511,41 +492,6 @@ impl CatalogSnapshot {
             object_name(parts, &suffix)
         };
         (0..).map(name).find(free).expect("numbers do not end")
-    }
-    /// The tables that a change of rows of one may reach by foreign keys, and how they are locked: its parents, whose rows are
-    /// locked, and from child to child those that reference it, whose rows may be changed, with their parents. Itself first.
-    pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
-        let (mut reached, mut written) = (vec![table], vec![table]);
-        let mut at = 0;
-        while let Some(table) = written.get(at).and_then(|id| self.by_id(*id)) {
-            at += 1;
-            for parent in table.foreign_keys.iter().map(|key| key.parent) {
-                if !reached.contains(&parent) {
-                    reached.push(parent);
-                }
-            }
-            for child in &table.family.referrers {
-                if !written.contains(child) {
-                    written.push(*child);
-                }
-                if !reached.contains(child) {
-                    reached.push(*child);
-                }
-            }
-        }
-        let mode = |id: u32| if written.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
-        reached.into_iter().map(|id| (id, mode(id))).collect()
-    }
-    /// The tables that new rows of one reach: its parents. Itself first.
-    pub fn reached_by_insert(&self, table: u32) -> Vec<(u32, Mode)> {
-        let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
-        let mut reached = vec![(table, Mode::RowExclusive)];
-        for parent in keys.map(|key| key.parent) {
-            if !reached.iter().any(|(known, _)| *known == parent) {
-                reached.push((parent, Mode::RowShare));
-            }
-        }
-        reached
     }
     /// Takes a table out.
     pub fn remove(&mut self, id: u32) -> Option<Table> {

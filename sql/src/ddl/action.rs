@@ -10,7 +10,7 @@ use pg::{
 use super::{
     Pending, alter,
     family::{self, Place},
-    foreign_key, sequence,
+    foreign_key, hint, sequence,
 };
 use crate::{
     access::denied,
@@ -34,7 +34,19 @@ pub async fn run(place: Place<'_>, pending: &mut Pending, action: &TableAction) 
     let of_index = catalog.table_of_index(action.table.0.as_deref(), &action.table.1);
     let table = match (find(&action.table), of_index) {
         (Ok(table), _) => table,
-        (_, Some(table)) if matches!(action.change, TableChange::AttachIndex(_) | TableChange::Hint(None)) => table,
+        (_, Some(table))
+            if matches!(
+                action.change,
+                TableChange::AttachIndex(_) | TableChange::RenameIndex(_) | TableChange::Hint(_)
+            ) =>
+        {
+            table
+        }
+        _ if let (Ok(found), TableChange::Move(schema)) =
+            (catalog.resolve_sequence(action.table.0.as_deref(), &action.table.1), &action.change) =>
+        {
+            return sequence::move_to(pending, found, schema).map(|()| None);
+        }
         _ if catalog.securable_relation(&action.table).is_ok() => {
             return Err(SqlError::unsupported("this action of ALTER TABLE on a view, a sequence or an index"));
         }
@@ -43,11 +55,16 @@ pub async fn run(place: Place<'_>, pending: &mut Pending, action: &TableAction) 
     match &action.change {
         TableChange::Attach(other, bound) => family::attach(place, pending, (table, find(other)?), bound).await?,
         TableChange::AttachIndex(other) => family::attach_index(pending, &action.table, other)?,
-        TableChange::Detach(other) => family::detach(pending, table, find(other)?)?,
+        TableChange::Detach(other) => family::detach(place, pending, table, find(other)?).await?,
         TableChange::Inherit(other) => family::inherit(place, pending, table, find(other)?).await?,
         TableChange::Disinherit(other) => family::disinherit(pending, table, find(other)?)?,
         TableChange::Move(schema) => alter::move_table(pending, table, schema)?,
-        TableChange::Hint(column) => column.iter().try_for_each(|name| alter::place_of(table, name).map(drop))?,
+        TableChange::RenameIndex(to) => alter::rename_relation(pending, table, &action.table.1, to)?,
+        TableChange::Hint(said) => {
+            let mut new = foreign_key::next(table);
+            hint::alter(&mut new, &action.table.1, said)?;
+            pending.put(Arc::new(new));
+        }
         TableChange::Column(name, ColumnChange::DropExpression(if_exists)) => {
             return drop_expression(pending, table, name, (*if_exists, action.only));
         }
@@ -172,7 +189,7 @@ fn switch_triggers(
     let is_named = |trigger: &&Object| !matches!(which, Switched::Named(name) if *name != trigger.name);
     let triggers = |table: u32| {
         catalog
-            .objects()
+            .users_of(table)
             .filter(move |object| {
                 object.kind == ObjectKind::Trigger && object.rule_of.or(object.tables.first().copied()) == Some(table)
             })

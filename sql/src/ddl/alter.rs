@@ -11,7 +11,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::sql::sqlparser::ast::{
     self, AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, DropBehavior, Expr, GeneratedAs, Ident,
-    ObjectName, RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
+    RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
 };
 
 use pg::ObjectKind;
@@ -29,6 +29,7 @@ use crate::{
     access::Securable,
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Identity, Object, SequenceDescriptor, Table, TableDescriptor,
+        annotation::Topic,
         descriptor::{MAX_COLUMNS, PRIMARY_INDEX},
         protection::Protection,
         store,
@@ -130,10 +131,7 @@ impl Altering<'_> {
             }
             AlterTableOperation::RenameTable {
                 table_name: RenameTableNameKind::To(name) | RenameTableNameKind::As(name),
-            } => rename_table(pending, table, &RelationName::new(name)?.name)?,
-            AlterTableOperation::SetOptionsParens { options } => {
-                options.iter().try_for_each(create_table::check_option)?
-            }
+            } => rename_relation(pending, table, &table.name, &RelationName::new(name)?.name)?,
             AlterTableOperation::EnableRowLevelSecurity | AlterTableOperation::DisableRowLevelSecurity => {
                 let row_security = matches!(operation, AlterTableOperation::EnableRowLevelSecurity);
                 let version = table.version + 1;
@@ -142,8 +140,6 @@ impl Altering<'_> {
             AlterTableOperation::ForceRowLevelSecurity => force_row_security(pending, table, true),
             AlterTableOperation::NoForceRowLevelSecurity => force_row_security(pending, table, false),
             AlterTableOperation::OwnerTo { new_owner } => change_owner(pending, table, new_owner)?,
-            // All tables are logged, and there is no logical replication.
-            AlterTableOperation::SetLogged | AlterTableOperation::ReplicaIdentity { .. } => {}
             other => return Err(unsupported(other)),
         }
         Ok(Vec::new())
@@ -173,6 +169,7 @@ impl Altering<'_> {
         let (at, id) = (table.columns.len(), table.id);
         let mut new = foreign_key::next(table);
         new.next_column_id += 1;
+        new.annotate(Topic::Collation, column.id, column::collation(definition));
         new.columns.push(column);
         self.fill_column(pending, table, new, draws).await?;
         let now = |pending: &Pending| {
@@ -360,6 +357,7 @@ impl Altering<'_> {
         new.checks.retain(|check| !reads(&check.expr));
         super::special_index::remove(pending, &mut new, |index| {
             index.keys.iter().map(|key| &key.expr).chain(&index.predicate).any(reads)
+                || index.included().any(|known| known == quoted(name))
         });
         let owned = pending.owned_sequences(table.id);
         let drawn = owned
@@ -446,7 +444,7 @@ impl Altering<'_> {
         (data_type, using): (&DataType, Option<&Expr>),
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_names::on_path(data_type, &pending.catalog)?);
-        column::storable(to)?;
+        column::storable(&table.columns[at].name, to)?;
         column::check_type(to, &pending.catalog)?;
         if from == to && using.is_none() {
             return Ok(());
@@ -461,15 +459,11 @@ impl Altering<'_> {
         }
         let mut new = foreign_key::next(table);
         new.columns[at].column_type = to;
+        [Topic::Collation, Topic::Storage].into_iter().for_each(|topic| new.annotate(topic, column.id, None));
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
-        let links = table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).count()
-            + foreign_key::on_table(&pending.catalog, table, None).len();
         if indexed {
             column::indexable(&new.columns[at])?;
-            if links > 0 && !(from.pg_type.is_integer() && to.pg_type.is_integer()) && from.pg_type != to.pg_type {
-                return Err(SqlError::unsupported("another type for a column that foreign keys use"));
-            }
         }
         let named = |text: &String| check::parsed(text).is_none_or(|expr| columns_of(&expr).contains(&column.name));
         let computed = table
@@ -477,10 +471,14 @@ impl Altering<'_> {
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
             .any(named);
-        for expr in new.checks.iter().filter_map(|known| check::parsed(&known.expr)) {
-            check::compile(&expr, &new)?;
-        }
+        let compile_checks = |new: &TableDescriptor| {
+            new.checks
+                .iter()
+                .filter_map(|known| check::parsed(&known.expr))
+                .try_for_each(|expr| check::compile(&expr, new).map(drop))
+        };
         if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
+            compile_checks(&new)?;
             pending.put(Arc::new(new));
             return Ok(());
         }
@@ -492,10 +490,12 @@ impl Altering<'_> {
         })?;
         if let Some(text) = &new.columns[at].default
             && new.columns[at].sequence.is_none()
+            && new.columns[at].drawing_default().is_none()
         {
             let compiled = default::compile(text, &new.columns[at], &table.family.callable);
             compiled.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
         }
+        compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
         sources[at] = Source::Computed(Scalar::General(Arc::new(converted)));
         let checks = new.checks.iter().filter(|check| !check.not_valid).map(|check| Check::new(&new, check)).collect();
@@ -592,7 +592,7 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
 }
 
 /// Foreign keys on a table name its columns by their positions.
-fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
+pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
         let mut new = foreign_key::next(table);
@@ -610,6 +610,7 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
         let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
+    column::check_name(&name)?;
     let mut new = foreign_key::next(table);
     let checks = new.checks.iter_mut().map(|check| &mut check.expr);
     let generated = new.columns.iter_mut().filter_map(|column| column.generated.as_mut());
@@ -632,6 +633,13 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
         if let Ok(Command::Sql(statement)) = parse_one(&index.definition) {
             let mut statement = Statement::clone(&statement);
             rename_in(&mut statement, old, &name);
+            if let Statement::CreateIndex(create) = &mut statement {
+                create
+                    .include
+                    .iter_mut()
+                    .filter(|known| folded(known) == old)
+                    .for_each(|known| *known = Ident::new(quoted(&name)));
+            }
             index.definition = statement.to_string();
         }
     }
@@ -694,12 +702,22 @@ fn check_kind(table: &TableDescriptor, operation: &AlterTableOperation) -> SqlRe
         .with_detail("This operation is not supported for materialized views."))
 }
 
-fn rename_table(pending: &mut Pending, table: &Table, name: &str) -> SqlResult<()> {
+/// RENAME TO of a table, or of one of its indexes.
+pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&table.schema, name) {
         return Err(store::duplicate_relation(name));
     }
     let mut new = foreign_key::next(table);
-    new.name = name.to_owned();
+    let indexes = new
+        .indexes
+        .iter_mut()
+        .map(|index| &mut index.name)
+        .chain(new.special_indexes.iter_mut().map(|index| &mut index.name));
+    indexes
+        .chain(&mut new.primary_key)
+        .chain([&mut new.name])
+        .filter(|known| *known == old)
+        .for_each(|known| name.clone_into(known));
     pending.put(Arc::new(new));
     Ok(())
 }
@@ -731,26 +749,6 @@ pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResu
     new.schema = schema;
     pending.put(Arc::new(new));
     object::follow(pending, table)
-}
-
-/// ALTER INDEX … RENAME TO.
-pub fn rename_index(pending: &mut Pending, name: &ObjectName, to: &ObjectName) -> SqlResult<()> {
-    let (old, to) = (RelationName::new(name)?, RelationName::new(to)?.name);
-    let Some((table, index)) = index::find(&pending.catalog, &old) else {
-        return Err(SqlError::undefined_table(&old.shown()));
-    };
-    if pending.catalog.has_relation(&table.schema, &to) {
-        return Err(store::duplicate_relation(&to));
-    }
-    let mut new = foreign_key::next(&table);
-    let special = new.special_indexes.iter_mut().find(|index| index.name == old.name);
-    match index {
-        None if let Some(special) = special => special.name = to,
-        None => new.primary_key = Some(to),
-        Some(id) => new.indexes.iter_mut().filter(|index| index.id == id).for_each(|index| index.name.clone_from(&to)),
-    }
-    pending.put(Arc::new(new));
-    Ok(())
 }
 
 fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {

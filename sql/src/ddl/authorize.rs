@@ -130,7 +130,8 @@ fn references(catalog: &CatalogSnapshot, key: &ForeignKeyConstraint) -> SqlResul
 
 /// ATTACH PARTITION, INHERIT, SET SCHEMA and their kin: the user must own both sides.
 pub fn action(catalog: &CatalogSnapshot, action: &pg::TableAction) -> SqlResult<()> {
-    let relation = |name| named(catalog, Class::Table, name).or_else(|| named(catalog, Class::Index, name));
+    let relation =
+        |name| [Class::Table, Class::Index, Class::Sequence].into_iter().find_map(|class| named(catalog, class, name));
     [Some(&action.table), action.change.other()]
         .into_iter()
         .flatten()

@@ -9,9 +9,10 @@ use crate::{
     catalog::{CatalogSnapshot, ColumnDescriptor, Identity, descriptor::ROW_ID_COLUMN, foreign_key::Deferral},
     error::{SqlError, SqlResult, SqlState},
     name::folded,
+    query::catalog::oids,
     statement::sequence::{SequenceOptions, identity_options},
     statement::type_names,
-    types::{ColumnType, PgType, TypeRow},
+    types::{ColumnType, NO_TYPE_MOD, PgType, TypeRow},
 };
 
 /// A column and what else its definition asks for.
@@ -68,18 +69,28 @@ pub fn check_type(column_type: ColumnType, catalog: &CatalogSnapshot) -> SqlResu
     }
 }
 
+/// 42939 and 42701 for names that no column of a user may have.
+pub fn check_name(name: &str) -> SqlResult<()> {
+    match name {
+        ROW_ID_COLUMN => Err(SqlError::new(SqlState::RESERVED_NAME, format!("column name \"{name}\" is reserved"))),
+        "tableoid" | "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {
+            let message = format!("column name \"{name}\" conflicts with a system column name");
+            Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Reads a column's definition.
 pub fn read(definition: &ColumnDef, id: u32, catalog: &CatalogSnapshot) -> SqlResult<Definition> {
     let name = folded(&definition.name);
-    if name == ROW_ID_COLUMN {
-        return Err(SqlError::new(SqlState::RESERVED_NAME, format!("column name \"{name}\" is reserved")));
-    }
+    check_name(&name)?;
     let serial = serial(definition);
     let column_type = match serial {
         Some(pg_type) => pg_type.plain(),
         None => type_names::on_path(&definition.data_type, catalog)?,
     };
-    storable(column_type)?;
+    storable(&name, column_type)?;
     let mut column = ColumnDescriptor::new(id, name, column_type);
     column.nullable = serial.is_none();
     let draws = serial.map(|_| Draws::New(SequenceOptions::default()));
@@ -132,21 +143,17 @@ impl Definition {
             let message = format!("multiple default values specified for column \"{}\"", self.column.name);
             return Err(SqlError::syntax(message));
         }
+        // DEFAULT NULL says nothing, unless a domain has a default. PostgreSQL also keeps it for a type with a modifier.
+        let ColumnType { pg_type, type_mod } = self.column.column_type;
+        let is_kept = !is_null(expr) || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
+        self.column.default = is_kept.then(|| expr.to_string());
         if let Expr::Function(function) = expr
-            && let Some(sequence) = next_value_of(function)
+            && let Some(sequence) = next_value_of(function).filter(|_| pg_type.is_integer())
         {
-            if !self.column.column_type.pg_type.is_integer() {
-                return Err(SqlError::unsupported("nextval as the default of a column that is no integer"));
-            }
             self.draws = Some(Draws::Named(sequence));
-        } else {
+        } else if self.column.drawing_default().is_none() {
             let callable = catalog.callable(std::iter::once(expr.to_string().as_str()));
             default::compile_expr(expr, &self.column, &callable)?;
-        }
-        // DEFAULT NULL says nothing, unless a domain has a default.
-        let is_domain = pg::types::row(self.column.column_type.pg_type.oid()).is_some_and(|row| row.kind == b'd');
-        if !is_null(expr) || is_domain {
-            self.column.default = Some(expr.to_string());
         }
         Ok(())
     }
@@ -206,7 +213,9 @@ pub fn next_value_of(function: &ast::Function) -> Option<String> {
 
 fn literal(argument: &Expr) -> Option<String> {
     match argument {
-        Expr::Cast { expr, data_type: ast::DataType::Regclass | ast::DataType::Text, .. } => literal(expr),
+        Expr::Cast { expr, data_type: ast::DataType::Regclass | ast::DataType::Text, .. } | Expr::Nested(expr) => {
+            literal(expr)
+        }
         Expr::Value(value) => match &value.value {
             Value::SingleQuotedString(text) => Some(text.clone()),
             _ => None,
@@ -225,10 +234,10 @@ fn serial(definition: &ColumnDef) -> Option<PgType> {
 }
 
 /// 42P16 for a type that columns cannot have.
-pub fn storable(column_type: ColumnType) -> SqlResult<()> {
+pub fn storable(name: &str, column_type: ColumnType) -> SqlResult<()> {
     let row: &TypeRow = column_type.pg_type.row();
     if matches!(row.category, 'P' | 'X') {
-        let message = format!("a column cannot have pseudo-type {}", row.name);
+        let message = format!("column \"{name}\" has pseudo-type {}", row.name);
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
     Ok(())
@@ -244,6 +253,17 @@ pub fn indexable(column: &ColumnDescriptor) -> SqlResult<()> {
     let message = format!("data type {name} has no default operator class for access method \"btree\"");
     let hint = "You must specify an operator class for the index or define a default operator class for the data type.";
     Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(hint))
+}
+
+/// The oid of a column's collation, unless that is the default.
+pub fn collation(definition: &ColumnDef) -> Option<String> {
+    let said = definition.options.iter().find_map(|said| {
+        if let ColumnOption::Collation(name) = &said.option { name.0.last()?.as_ident() } else { None }
+    })?;
+    [("C", oids::C_COLLATION), ("POSIX", oids::POSIX_COLLATION)]
+        .into_iter()
+        .find(|(name, _)| *name == said.value)
+        .map(|(_, oid)| oid.to_string())
 }
 
 fn is_bytewise(collation: &ast::ObjectName) -> bool {

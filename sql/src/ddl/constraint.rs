@@ -224,10 +224,7 @@ pub async fn validate(
     if key.validated {
         return Ok(());
     }
-    let parent = pending.catalog.by_id(key.parent).cloned();
-    let parent = parent.ok_or_else(|| SqlError::internal(format!("constraint {name} has lost its table")))?;
-    let reader = alone.reader(gateway, &[table, &parent], "VALIDATE CONSTRAINT").await?;
-    alone.guard.run(validate::foreign_key(&reader, table, &parent, key)).await?;
+    validate::foreign_key((gateway, alone), &pending.catalog, table, key).await?;
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
     new.foreign_keys.iter_mut().filter(|known| known.name == name).for_each(|known| known.validated = true);
     pending.put(Arc::new(new));

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    self, ColumnOption, CreateTable, CreateTableOptions, Expr, PrimaryKeyConstraint, SqlOption, Statement,
-    TableConstraint,
+    self, ColumnOption, CreateTable, Expr, PrimaryKeyConstraint, Statement, TableConstraint,
 };
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
 use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
+        annotation::Topic,
         descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
         family::OnCommit,
         foreign_key::Deferral,
@@ -60,6 +60,10 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         Some(ast::OnCommit::Drop) => OnCommit::Drop,
         Some(ast::OnCommit::PreserveRows) | None => OnCommit::PreserveRows,
     };
+    super::hint::of_new_table(&mut design.table, &create.table_options)?;
+    (1..)
+        .zip(&create.columns)
+        .for_each(|(id, said)| design.table.annotate(Topic::Collation, id, column::collation(said)));
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) && pending.catalog.has_relation(&design.table.schema, &usual) {
         // That of a table that had the name before.
@@ -219,28 +223,7 @@ fn check_clauses(create: &CreateTable) -> SqlResult<()> {
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.external, "an external table"),
     ];
-    if let Some((_, feature)) = waits.into_iter().find(|(said, _)| *said) {
-        return Err(SqlError::unsupported(feature));
-    }
-    match &create.table_options {
-        CreateTableOptions::None => Ok(()),
-        CreateTableOptions::With(options) => options.iter().try_for_each(check_option),
-        _ => Err(SqlError::unsupported("this table option")),
-    }
-}
-
-/// Storage parameters of PostgreSQL's heap mean nothing here and are taken.
-pub fn check_option(option: &SqlOption) -> SqlResult<()> {
-    let SqlOption::KeyValue { key, value } = option else { return Err(SqlError::unsupported("this table option")) };
-    let name = folded(key);
-    if matches!(name.as_str(), "fillfactor" | "parallel_workers")
-        || name.starts_with("autovacuum_")
-        || name.starts_with("toast")
-        || (name == "oids" && value.to_string().eq_ignore_ascii_case("false"))
-    {
-        return Ok(());
-    }
-    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{name}\"")))
+    waits.into_iter().find(|(said, _)| *said).map_or(Ok(()), |(_, feature)| Err(SqlError::unsupported(feature)))
 }
 
 fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &CatalogSnapshot) -> SqlResult<Design> {
@@ -288,7 +271,7 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
             TableConstraint::Unique(unique) => uniques.push(index::read_unique(unique, &columns)?),
             TableConstraint::ForeignKey(key) => references.push(foreign_key::read(key, None, None)?),
             TableConstraint::Check(check) => checks.push(Said::new(check, None)),
-            _ => return Err(SqlError::unsupported("this table constraint")),
+            _ => return Err(SqlError::unsupported("an EXCLUDE constraint")),
         }
     }
     let unique = uniques.iter().flat_map(|unique| &unique.columns);

@@ -14,6 +14,9 @@ use crate::{
 
 /// Compiles a column's DEFAULT; `callable` is its table's.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
+    if column.drawing_default().is_some() {
+        return Err(SqlError::unsupported("this use of a default with nextval in an expression"));
+    }
     let expr = Parser::new(&PostgreSqlDialect {})
         .try_with_sql(text)
         .and_then(|mut parser| parser.parse_expr())

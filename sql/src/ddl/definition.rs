@@ -65,9 +65,10 @@ pub fn of_table(snapshot: &Arc<CatalogSnapshot>, table: &Table, like: &Like, new
         all.after.extend(indexes(table, new));
     }
     if like.comments {
-        let said = made::descriptions(snapshot);
+        let said = made::descriptions(snapshot, Some(oids::of(table.id)));
         for (_, column) in table.visible() {
-            let is_it = |one: &&made::Description| one.object == oids::of(table.id) && one.column == column.id as i32;
+            let is_it =
+                |one: &&made::Description| one.subject.oid == oids::of(table.id) && one.subject.column == column.id;
             let Some(one) = said.iter().find(is_it) else { continue };
             let (name, text) = (quoted(&column.name), one.text.replace('\'', "''"));
             all.after.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));

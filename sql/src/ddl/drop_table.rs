@@ -107,7 +107,11 @@ pub fn drop(
             (object, on)
         });
         let made = object::with_users(&pending.catalog, made.collect())?;
-        let others: Vec<_> = constraint::dependents(&keys, &what).into_iter().chain(made.lines()).collect();
+        let is_declared = |(child, id, _): &&(crate::catalog::Table, u32, String)| {
+            child.foreign_keys.iter().any(|key| key.id == *id && pending.catalog.inherited_key(child, key).is_none())
+        };
+        let declared = Vec::from_iter(keys.iter().filter(is_declared).cloned());
+        let others: Vec<_> = constraint::dependents(&declared, &what).into_iter().chain(made.lines()).collect();
         if !others.is_empty() && !cascade {
             return Err(constraint::depended_on(&what, &others));
         }

@@ -128,7 +128,10 @@ async fn create(
     }
     let statements = extension.statements()?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
-    let mut names = names::all("", &pending.catalog)?;
+    let mut names = Arc::unwrap_or_clone(names::for_definition(
+        &Vec::from_iter(statements.iter().map(pg::Parsed::text)).join(";"),
+        &pending.catalog,
+    )?);
     let facts = pg::Facts { schemas: vec![schema.clone()], ..facts.clone() };
     let new = |id, kind, name: &str| ObjectDescriptor {
         id,

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use pg::{Like, Shown, TableName};
 
-use super::{Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, index, validate};
+use super::{Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, heirs, index, validate};
 use crate::{
     catalog::{
         ForeignKeyDescriptor, Table, TableDescriptor,
@@ -67,6 +67,13 @@ pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTabl
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
     if let Some(by) = &create.partition_by {
         table = partitioned(pending, &table, &by.to_string())?;
+    }
+    if create.inherits.is_some() {
+        let (columns, checks) =
+            (create.columns.iter().map(|said| folded(&said.name)), create.constraints.iter().filter_map(check_name));
+        let of_columns =
+            create.columns.iter().flat_map(|said| &said.options).filter_map(|option| option.name.as_ref().map(folded));
+        table = heirs::keep_local(pending, &table, &Vec::from_iter(columns), &Vec::from_iter(checks.chain(of_columns)));
     }
     if !parents.is_empty() {
         let bound = create.for_values.as_ref().map(ToString::to_string);
@@ -171,6 +178,12 @@ fn written_out(pending: &Pending, create: &CreateTable, parents: &[Table]) -> Sq
     }
     for (said, column) in create.columns.iter().enumerate() {
         let name = folded(&column.name);
+        if create.columns[..said].iter().any(|known| folded(&known.name) == name) {
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{name}\" specified more than once"),
+            ));
+        }
         let at = merged(&mut columns, column, "column")?;
         if create.partition_of.is_some() {
             if at.is_none() {
@@ -186,19 +199,20 @@ fn written_out(pending: &Pending, create: &CreateTable, parents: &[Table]) -> Sq
                 .with_detail("User-specified column moved to the position of the inherited column."),
         });
     }
-    for constraint in &create.constraints {
-        let name = check_name(constraint);
-        match name
-            .as_ref()
-            .and_then(|name| constraints.iter().position(|known| check_name(known).as_ref() == Some(name)))
-        {
-            Some(_) => {
-                let name = name.unwrap_or_default();
-                notices.push(notice(format!("merging constraint \"{name}\" with inherited definition")));
-            }
-            None => constraints.push(constraint.clone()),
+    let of_columns =
+        create.columns.iter().flat_map(|column| &column.options).filter_map(|option| option.name.as_ref().map(folded));
+    for name in of_columns.chain(create.constraints.iter().filter_map(check_name)) {
+        if constraints.iter().any(|known| check_name(known).as_ref() == Some(&name)) {
+            notices.push(notice(format!("merging constraint \"{name}\" with inherited definition")));
+            columns.iter_mut().for_each(|column| {
+                column.options.retain(|option| option.name.as_ref().is_none_or(|own| folded(own) != name))
+            });
         }
     }
+    let inherited = Vec::from_iter(constraints.iter().filter_map(check_name));
+    constraints.extend(
+        create.constraints.iter().filter(|own| check_name(own).is_none_or(|name| !inherited.contains(&name))).cloned(),
+    );
     let create = CreateTable {
         columns,
         constraints,
@@ -231,10 +245,11 @@ fn merged(columns: &mut Vec<ColumnDef>, column: &ColumnDef, what: &str) -> SqlRe
     let (known_type, new_type) = (known_type?, new_type?);
     // Those of partitions have no type of their own.
     if known_type != new_type && new_type.pg_type != PgType::Unknown {
-        let detail = format!("{} versus {}", known_type.pg_type.sql_name(), new_type.pg_type.sql_name());
+        let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
             .with_detail(detail));
     }
+    check_generation(known, column, what == "column")?;
     let is_value = |option: &ColumnOption| matches!(option, ColumnOption::Default(_) | ColumnOption::Generated { .. });
     if column.options.iter().any(|new| is_value(&new.option)) {
         known.options.retain(|known| !is_value(&known.option));
@@ -244,11 +259,36 @@ fn merged(columns: &mut Vec<ColumnDef>, column: &ColumnDef, what: &str) -> SqlRe
     Ok(Some(at))
 }
 
+/// An inherited generated column keeps its expression. `is_own`: the table itself says `new`; otherwise another parent does.
+fn check_generation(known: &ColumnDef, new: &ColumnDef, is_own: bool) -> SqlResult<()> {
+    let value = |column: &ColumnDef| {
+        column.options.iter().find_map(|said| match &said.option {
+            ColumnOption::Generated { generation_expr: Some(expr), .. } => Some(Ok(expr.to_string())),
+            ColumnOption::Generated { .. } => Some(Err("identity")),
+            ColumnOption::Default(_) => Some(Err("default")),
+            _ => None,
+        })
+    };
+    let (name, invalid) = (folded(&new.name), |message| SqlError::new(SqlState("42611"), message));
+    Err(match (value(known), value(new), is_own) {
+        (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression")),
+        (Some(Ok(_)), Some(Err(what)), true) => {
+            invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
+        }
+        (Some(Ok(one)), Some(Ok(other)), false) if one == other => return Ok(()),
+        (Some(Ok(_)), Some(Ok(_)), false) => {
+            invalid(format!("column \"{name}\" inherits conflicting generation expressions"))
+        }
+        (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
+            SqlError::new(SqlState::DATATYPE_MISMATCH, format!("inherited column \"{name}\" has a generation conflict"))
+        }
+        _ => return Ok(()),
+    })
+}
+
 /// A table whose rows will be in partitions. 42P16 and others for a key that it can't have.
 fn partitioned(pending: &mut Pending, table: &Table, by: &str) -> SqlResult<Table> {
-    if !table.family.referrers.is_empty() {
-        return Err(foreign_key::references_partitioned());
-    }
+    heirs::check_all_inherited(table)?;
     let mut new = foreign_key::next(table);
     new.family.partitioned_by = Some(by.to_owned());
     new.family.partitioned_by = Some(checked_key(pending, &new)?);
@@ -269,7 +309,7 @@ fn checked_key(pending: &Pending, table: &TableDescriptor) -> SqlResult<String> 
 /// 0A000 for unique constraints of a partitioned table that do not contain its partition key.
 pub fn check_keys(pending: &Pending, table: u32) -> SqlResult<()> {
     match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
-        Some(table) => checked_key(pending, table).map(drop),
+        Some(table) => heirs::check_all_inherited(table).and_then(|()| checked_key(pending, table)).map(drop),
         None => Ok(()),
     }
 }
@@ -504,6 +544,7 @@ pub async fn attach(
         wanted.retain(|statement| !own.contains(statement));
         create_indexes(place, pending, &wanted).await?;
         check_keys(pending, member.id)?;
+        names::around(&member, &pending.catalog)?;
         for key in &table.foreign_keys {
             let member = now(pending);
             foreign_key::inherit(place.gateway, pending, (&member, table), key, place.alone).await?;
@@ -512,14 +553,27 @@ pub async fn attach(
     Ok(())
 }
 
-/// DETACH PARTITION.
-pub fn detach(pending: &mut Pending, table: &Table, partition: &Table) -> SqlResult<()> {
+/// DETACH PARTITION. 23503 when a foreign key references one of its rows.
+pub async fn detach(place: Place<'_>, pending: &mut Pending, table: &Table, partition: &Table) -> SqlResult<()> {
     check_partitioned(table)?;
     if !table.family.children.contains(&partition.id) {
         let message = format!("relation \"{}\" is not a partition of relation \"{}\"", partition.name, table.name);
         return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
     }
-    leave(pending, partition.id, Some(table.id))
+    leave(pending, partition.id, Some(table.id))?;
+    let catalog = &pending.catalog;
+    for (child, key) in catalog.keys_on(table) {
+        let Some(parent) = catalog.by_id(key.parent) else { continue };
+        if let Some(values) =
+            validate::first_orphan((place.gateway, place.alone), catalog, (child, parent), key).await?
+        {
+            let (child, key) = catalog.declared_key(child, key);
+            let message =
+                format!("removing partition \"{}\" violates foreign key constraint \"{}\"", partition.name, key.name);
+            return Err(crate::dml::foreign::referenced(child, parent, key, &values).with_message(message));
+        }
+    }
+    Ok(())
 }
 
 /// INHERIT.
@@ -537,7 +591,16 @@ pub async fn inherit(place: Place<'_>, pending: &mut Pending, table: &Table, par
         }
         _ => check_heir(pending, table, parent),
     }?;
-    enter(place, pending, (table, false), std::slice::from_ref(parent), None).await
+    let catalog = Arc::clone(&pending.catalog);
+    let columns = table
+        .columns
+        .iter()
+        .map(|column| column.name.clone())
+        .filter(|name| catalog.parents_with_column(table, name) == 0);
+    let checks =
+        table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
+    let table = heirs::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
+    enter(place, pending, (&table, false), std::slice::from_ref(parent), None).await
 }
 
 /// NO INHERIT.
@@ -558,6 +621,20 @@ fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescript
     if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
+    }
+    let has_transition_rows = |object: &&crate::catalog::Object| {
+        let words = crate::catalog::directory::words(&object.statements.concat());
+        object.kind == pg::ObjectKind::Trigger && words.contains("referencing") && words.contains("row")
+    };
+    if let Some(trigger) = pending.catalog.users_of(table.id).find(has_transition_rows) {
+        let (one, many) = if parent.family.partitioned_by.is_some() {
+            ("a partition", "on partitions")
+        } else {
+            ("an inheritance child", "in inheritance hierarchies")
+        };
+        let message = format!("trigger \"{}\" prevents table \"{}\" from becoming {one}", trigger.name, table.name);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail(format!("ROW triggers with transition tables are not supported {many}.")));
     }
     for (_, column) in parent.visible() {
         let Some(own) = table.position(&column.name).map(|at| &table.columns[at]) else {

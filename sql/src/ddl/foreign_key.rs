@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     ReferentialAction,
 };
 
-use super::{Pending, constraint::Alone, index::joined};
+use super::{Pending, constraint::Alone, index::joined, validate};
 use crate::{
     catalog::{
         CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -20,6 +20,7 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::{RelationName, folded},
+    query::catalog::oids,
     types::PgType,
 };
 
@@ -33,14 +34,12 @@ pub struct Said {
     match_full: bool,
     on_update: Action,
     on_delete: Action,
+    set_on_delete: Vec<String>,
     deferral: Deferral,
 }
 
 /// Reads one; `column` and `name` are of the column whose definition it stands in.
 pub fn read(key: &ForeignKeyConstraint, column: Option<&str>, name: Option<String>) -> SqlResult<Said> {
-    if key.index_name.is_some() {
-        return Err(SqlError::syntax("syntax error in FOREIGN KEY"));
-    }
     let match_full = match key.match_kind {
         Some(ConstraintReferenceMatchKind::Full) => true,
         Some(ConstraintReferenceMatchKind::Partial) => {
@@ -57,6 +56,8 @@ pub fn read(key: &ForeignKeyConstraint, column: Option<&str>, name: Option<Strin
         match_full,
         on_update: action(key.on_update),
         on_delete: action(key.on_delete),
+        // See `statement::respelled`.
+        set_on_delete: key.index_name.iter().flat_map(|list| oids::split_list(&list.value)).collect(),
         deferral: deferral(key.characteristics.as_ref())?,
     })
 }
@@ -135,9 +136,6 @@ pub fn described(
     for (own, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *own), (parent, *other))?;
     }
-    if parent.family.partitioned_by.is_some() {
-        return Err(references_partitioned());
-    }
     if child.is_temporary() != parent.is_temporary() {
         let kind = if child.is_temporary() { "temporary" } else { "permanent" };
         return Err(SqlError::new(
@@ -148,6 +146,7 @@ pub fn described(
     Ok(ForeignKeyDescriptor {
         id,
         name,
+        set_on_delete: set_on_delete(child, said)?,
         columns,
         parent: parent.id,
         referenced,
@@ -160,9 +159,13 @@ pub fn described(
     })
 }
 
-/// 0A000.
-pub fn references_partitioned() -> SqlError {
-    SqlError::unsupported("a foreign key that references a partitioned table")
+fn set_on_delete(child: &TableDescriptor, said: &Said) -> SqlResult<Vec<usize>> {
+    positions(child, &said.set_on_delete)?;
+    if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
+        let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
+        return Err(SqlError::new(SqlState("42P10"), message));
+    }
+    Ok((0..said.columns.len()).filter(|place| said.set_on_delete.contains(&said.columns[*place])).collect())
 }
 
 fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
@@ -188,22 +191,12 @@ fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
 
 /// The index that makes these columns unique at any moment; 42830 when there is none, 55000 when it is deferrable.
 fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
-    let wanted: BTreeSet<usize> = columns.iter().copied().collect();
-    if parent.primary_key.is_some() && parent.key.iter().copied().collect::<BTreeSet<usize>>() == wanted {
-        return Ok(PRIMARY_INDEX);
-    }
-    let same = |index: &&crate::catalog::descriptor::IndexDescriptor| {
-        index.unique && index.columns.iter().map(|column| column.at).collect::<BTreeSet<usize>>() == wanted
-    };
-    let found: Vec<_> = parent.public_indexes().filter(same).collect();
-    if let Some(index) = found.iter().find(|index| index.is_strict()) {
-        return Ok(index.id);
-    }
-    if !found.is_empty() {
-        return Err(never_sure(parent, "unique constraint"));
-    }
-    let message = format!("there is no unique constraint matching given keys for referenced table \"{}\"", parent.name);
-    Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message))
+    parent.unique_index(columns).ok_or_else(|| {
+        match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
+            true => never_sure(parent, "unique constraint"),
+            false => crate::catalog::links::no_unique_index(parent),
+        }
+    })
 }
 
 fn named(
@@ -232,8 +225,9 @@ fn named(
 fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
     let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
     let [a, b] = [own, other].map(|column| column.column_type.pg_type);
-    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar);
-    if a == b || (a.is_integer() && b.is_integer()) || (texts(a) && texts(b)) {
+    let [from, to] = [a, b].map(PgType::below_domains);
+    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
+    if from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to)) {
         return Ok(());
     }
     let message = format!("foreign key constraint \"{name}\" cannot be implemented");
@@ -274,6 +268,14 @@ pub async fn add(
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
+    if unchecked && child.family.partitioned_by.is_some() {
+        let message = format!(
+            "cannot add NOT VALID foreign key on partitioned table \"{}\" referencing relation \"{}\"",
+            child.name, said.parent.name
+        );
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("This feature is not yet supported on partitioned tables."));
+    }
     put(gateway, pending, child, key, alone).await
 }
 
@@ -305,11 +307,8 @@ async fn put(
     alone: &Alone,
 ) -> SqlResult<()> {
     if key.validated {
-        let parent = pending.catalog.by_id(key.parent).map_or_else(|| Arc::clone(child), Arc::clone);
-        let reader = alone.reader(gateway, &[child, &parent], "a FOREIGN KEY constraint").await?;
-        super::validate::foreign_key(&reader, child, &parent, &key).await?;
+        validate::foreign_key((gateway, alone), &pending.catalog, child, &key).await?;
     }
-
     let mut new = next(child);
     if key.parent == child.id && !new.family.referrers.contains(&child.id) {
         new.family.referrers.push(child.id);
@@ -344,12 +343,53 @@ pub fn remove(pending: &mut Pending, child: u32, gone: &[u32]) {
 
 /// Constraints of other tables on one, with their tables; those that lean on `index` if one is said.
 pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
-    let children = parent.family.referrers.iter().filter_map(|id| catalog.by_id(*id));
-    children
-        .flat_map(|child| {
-            let leans =
-                |key: &&ForeignKeyDescriptor| key.parent == parent.id && index.is_none_or(|index| key.index == index);
-            child.foreign_keys.iter().filter(leans).map(|key| (Arc::clone(child), key.id, key.name.clone()))
-        })
-        .collect()
+    let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
+    let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));
+    keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
+}
+
+/// After each statement: a partition lists the referrers of the tables above it, and a detached table no longer does.
+pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
+    for table in BTreeSet::from_iter(changed.map(|table| table.id)).into_iter().filter_map(|id| catalog.by_id(id)) {
+        let mut referrers = Vec::new();
+        for (child, key) in catalog.upwards(table.id).flat_map(|above| catalog.keys_on(above)) {
+            catalog.key_within(key, table)?;
+            if !referrers.contains(&child.id) {
+                referrers.push(child.id);
+            }
+        }
+        if referrers != table.family.referrers {
+            let mut new = next(table);
+            new.family.referrers = referrers;
+            pending.put(Arc::new(new));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the foreign keys from and to a column anew, after the column got another type. 42804, 23503.
+pub async fn check_retyped(
+    place: (&Gateway, &Alone),
+    catalog: &CatalogSnapshot,
+    table: u32,
+    column: &str,
+) -> SqlResult<()> {
+    for table in catalog.descendants(table) {
+        let Some(at) = table.position(column) else { continue };
+        let mut keys = catalog.keys_on(table);
+        keys.retain(|(_, key)| key.parent == table.id && key.referenced.contains(&at));
+        keys.extend(table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| (table, key)));
+        for (child, key) in keys {
+            let Some(parent) = catalog.by_id(key.parent) else { continue };
+            for (own, other) in key.columns.iter().zip(&key.referenced) {
+                check_types(&key.name, (child, *own), (parent, *other))?;
+            }
+            if key.validated {
+                validate::foreign_key(place, catalog, child, key).await?;
+            }
+        }
+    }
+    Ok(())
 }

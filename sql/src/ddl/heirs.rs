@@ -1,10 +1,17 @@
 //! Changes of a table that its partitions, and the tables that inherit from it, follow (PostgreSQL 5.10). PURE.
 
-use datafusion::sql::sqlparser::ast::{AlterColumnOperation, AlterTableOperation, Ident, TableConstraint};
+use datafusion::sql::sqlparser::ast::{
+    AlterColumnOperation, AlterTableOperation, ColumnDef, ColumnOption, ColumnOptionDef, DataType, Ident,
+    TableConstraint,
+};
 
-use super::check::{columns_of, parsed};
+use super::{
+    Pending,
+    check::{columns_of, parsed},
+    foreign_key,
+};
 use crate::{
-    catalog::{CatalogSnapshot, Table, TableDescriptor},
+    catalog::{CatalogSnapshot, Table, TableDescriptor, annotation::Topic},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::folded,
 };
@@ -82,6 +89,11 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterTableOperation) -> S
         AlterTableOperation::AlterColumn { column_name: name, op: AlterColumnOperation::SetDataType { .. } } => {
             format!("type of inherited column \"{}\" must be changed in child tables too", folded(name))
         }
+        AlterTableOperation::RenameConstraint { old_name: name, .. }
+            if table.checks.iter().any(|check| check.name == folded(name) && !check.no_inherit) =>
+        {
+            format!("inherited constraint \"{}\" must be renamed in child tables too", folded(name))
+        }
         AlterTableOperation::DropColumn { .. } if is_partitioned => {
             "cannot drop column from only the partitioned table when partitions exist".to_owned()
         }
@@ -91,6 +103,7 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterTableOperation) -> S
 
 /// What a change of a table is for one that has its columns; `None` when it does not follow. `before` and `now` are the changed table.
 pub fn followed(
+    catalog: &CatalogSnapshot,
     operation: &AlterTableOperation,
     (before, now): (&TableDescriptor, &TableDescriptor),
     heir: &TableDescriptor,
@@ -101,21 +114,18 @@ pub fn followed(
     };
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
-        AddColumn { column_def, .. } => {
-            let name = folded(&column_def.name);
-            if now.position(&name).is_some_and(|at| now.columns[at].sequence.is_some()) {
-                return Err(SqlError::unsupported("ADD COLUMN with a sequence to a table from which others inherit"));
-            }
-            let type_in = |table: &TableDescriptor| table.position(&name).map(|at| table.columns[at].column_type);
-            if type_in(heir).is_some() && type_in(heir) != type_in(now) {
-                let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
-                return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
-            }
-            heir.position(&name).is_none().then(|| operation.clone())
-        }
+        AddColumn { column_def, .. } => inherited_column(catalog, column_def, (before, now), heir)?.map(|column_def| {
+            AddColumn { column_keyword: true, if_not_exists: false, column_def, column_position: None }
+        }),
         DropColumn { column_names, .. } => {
-            column_names.iter().any(|name| heir.position(&folded(name)).is_some()).then(|| operation.clone())
+            let goes = |name: String| {
+                let is_local = |at: usize| heir.annotation(Topic::LocalColumn, heir.columns[at].id).is_some();
+                catalog.parents_with_column(heir, &name) == 0
+                    && heir.position(&name).is_some_and(|at| is_partitioned || !is_local(at))
+            };
+            column_names.iter().map(folded).any(goes).then(|| operation.clone())
         }
+        DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, &folded(name)) => None,
         AlterColumn { op: AlterColumnOperation::AddGenerated { .. }, .. } => None,
         AddConstraint { constraint: TableConstraint::Check(check), .. } if check.no_inherit => None,
         AlterColumn { .. } | RenameColumn { .. } => Some(operation.clone()),
@@ -180,11 +190,106 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
     heir.indexes.iter().find(|own| own.constraint && own.is_like((heir, parent), index)).map(|own| own.name.clone())
 }
 
-/// A notice for a column that a table has already when one comes from its parent.
-pub fn merges(operation: &AlterTableOperation, heir: &TableDescriptor) -> Option<SqlError> {
-    let AlterTableOperation::AddColumn { column_def, .. } = operation else { return None };
-    let name = folded(&column_def.name);
-    heir.position(&name)?;
-    let message = format!("merging definition of column \"{name}\" for child \"{}\"", heir.name);
+/// A new column as an heir gets it; `None` when the heir has one of that name.
+fn inherited_column(
+    catalog: &CatalogSnapshot,
+    said: &ColumnDef,
+    (before, now): (&TableDescriptor, &TableDescriptor),
+    heir: &TableDescriptor,
+) -> SqlResult<Option<ColumnDef>> {
+    let name = folded(&said.name);
+    let Some(new) = now.position(&name).map(|at| &now.columns[at]) else { return Ok(None) };
+    if let Some(at) = heir.position(&name) {
+        let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
+        return if heir.columns[at].column_type == new.column_type {
+            Ok(None)
+        } else {
+            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+        };
+    }
+    if new.identity.is_some() {
+        return Err(refused("cannot recursively add identity column to table that has child tables".to_owned()));
+    }
+    let mut column = said.clone();
+    let mut checks = Vec::from_iter(now.checks.iter().filter(|check| !before.checks.contains(check)));
+    checks.sort_by_key(|check| check.id);
+    for (said, check) in
+        column.options.iter_mut().filter(|said| matches!(said.option, ColumnOption::Check(_))).zip(checks)
+    {
+        said.name = Some(Ident::with_quote('"', &check.name));
+    }
+    column.options.retain(|said| match &said.option {
+        ColumnOption::Check(check) => !check.no_inherit,
+        ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) => {
+            now.family.partitioned_by.is_some()
+        }
+        ColumnOption::Default(_) => new.sequence.is_none(),
+        _ => true,
+    });
+    // All heirs draw from the parent's sequence.
+    let sequence = new.sequence.and_then(|id| catalog.sequence(id));
+    let drawn =
+        sequence.map(|from| format!("{}.{}", pg::quoted(&from.schema), pg::quoted(&from.name)).replace('\'', "''"));
+    let default = drawn.and_then(|name| parsed(&format!("nextval('{name}'::regclass)"))).map(ColumnOption::Default);
+    if default.is_some() {
+        column.data_type = DataType::Custom(vec![Ident::new(new.column_type.pg_type.row().name)].into(), Vec::new());
+    }
+    let options = default.into_iter().chain((!new.nullable).then_some(ColumnOption::NotNull));
+    column.options.extend(options.map(|option| ColumnOptionDef { name: None, option }));
+    Ok(Some(column))
+}
+
+/// A table defines a check itself, or has it from another parent.
+fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) -> bool {
+    let own = heir.checks.iter().find(|check| check.name == name);
+    catalog.parents_with_check(heir, name) > 0
+        || own.is_some_and(|own| heir.annotation(Topic::LocalCheck, own.id).is_some())
+}
+
+/// Notes that a table defines these columns and checks itself. Returns its new descriptor.
+pub fn keep_local(pending: &mut Pending, table: &Table, columns: &[String], checks: &[String]) -> Table {
+    let columns =
+        table.columns.iter().filter(|own| columns.contains(&own.name)).map(|own| (Topic::LocalColumn, own.id));
+    let checks = table.checks.iter().filter(|own| checks.contains(&own.name)).map(|own| (Topic::LocalCheck, own.id));
+    let mut new = foreign_key::next(table);
+    columns
+        .chain(checks)
+        .filter(|_| table.family.partition.is_none())
+        .for_each(|(topic, id)| new.annotate(topic, id, Some(String::new())));
+    let new = Table::new(new);
+    pending.put(Table::clone(&new));
+    new
+}
+
+/// An heir defines a column or a check itself, and now also inherits it. Returns the notice. `before` is the catalog before the change.
+pub fn merge(
+    pending: &mut Pending,
+    before: &CatalogSnapshot,
+    operation: &AlterTableOperation,
+    heir: &Table,
+) -> Option<SqlError> {
+    let message = match operation {
+        AlterTableOperation::AddColumn { column_def, .. } => {
+            let name = folded(&column_def.name);
+            heir.position(&name).filter(|_| before.parents_with_column(heir, &name) == 0)?;
+            keep_local(pending, heir, std::slice::from_ref(&name), &[]);
+            format!("merging definition of column \"{name}\" for child \"{}\"", heir.name)
+        }
+        AlterTableOperation::AddConstraint { constraint: TableConstraint::Check(check), .. } if !check.no_inherit => {
+            let name = folded(check.name.as_ref()?);
+            heir.checks.iter().find(|own| own.name == name).filter(|_| before.parents_with_check(heir, &name) == 0)?;
+            keep_local(pending, heir, &[], std::slice::from_ref(&name));
+            format!("merging constraint \"{name}\" with inherited definition")
+        }
+        _ => return None,
+    };
     Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+}
+
+/// 42P16 for a NO INHERIT check of a partitioned table.
+pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
+    match table.checks.iter().any(|check| check.no_inherit) {
+        true => Err(refused(format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name))),
+        false => Ok(()),
+    }
 }

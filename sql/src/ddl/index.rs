@@ -145,6 +145,10 @@ pub fn unique_index(
         Some(name) if catalog.has_relation(&table.schema, &name) || taken.contains(&name) => {
             return Err(store::duplicate_relation(&name));
         }
+        Some(name) if table.has_constraint(&name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
         Some(name) => name,
         None => catalog.free_name(&table.schema, [&table.name, &joined(table, &unique.columns)], "key", taken),
     };
@@ -216,12 +220,18 @@ pub async fn create(
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
     index.id = gateway.new_ids(1).await?;
-    match create.concurrently {
-        true => {
-            build_concurrently(gateway, &table, (index.id, &|table| table.indexes.push(index.clone())), (create, alone))
-                .await?
-        }
-        false => build(gateway, pending, &table, index, alone).await?,
+    let mut new = foreign_key::next(&table);
+    new.indexes.push(index.clone());
+    super::hint::of_new_index(&mut new, create)?;
+    if create.concurrently {
+        let push = |table: &mut TableDescriptor| {
+            table.indexes.push(index.clone());
+            table.family.annotations.clone_from(&new.family.annotations);
+        };
+        build_concurrently(gateway, &table, (index.id, &push), (create, alone)).await?;
+    } else {
+        let codec = IndexCodec::new(&new, &index);
+        fill_in(gateway, pending, (&table, new), codec, alone).await?;
     }
     Ok(None)
 }

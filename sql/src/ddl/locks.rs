@@ -11,7 +11,8 @@ use pg::{TableAction, TableChange};
 
 use super::foreign_key;
 use crate::{
-    catalog::{CatalogSnapshot, Table, TableDescriptor},
+    access::Securable,
+    catalog::{CatalogSnapshot, Table, TableDescriptor, acl},
     name::{RelationName, folded},
     table_locks::Mode,
 };
@@ -23,10 +24,7 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
         Statement::CreateTable(create) => locks.create_table(create),
         Statement::CreateIndex(create) => {
             let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-            if let Some(table) = locks.table(&create.table_name) {
-                let partitioned = table.family.partitioned_by.is_some();
-                if partitioned { locks.below(table.id, mode) } else { locks.add(table.id, mode) }
-            }
+            locks.named(&create.table_name, mode);
         }
         Statement::Drop { object_type: ObjectType::Table, names, cascade, .. } => {
             names.iter().for_each(|name| locks.drop_table(name, *cascade));
@@ -42,7 +40,7 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
             truncate.table_names.iter().for_each(|target| locks.truncate(&target.name, cascade));
         }
         Statement::AlterTable(alter) => locks.alter(alter),
-        Statement::AlterIndex { name, .. } => locks.index(name),
+
         _ => {}
     }
     locks.found
@@ -52,8 +50,12 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
 pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     let find = |(schema, name): &pg::TableName| catalog.resolve(schema.as_deref(), name).ok();
-    match (find(&action.table), &action.change) {
-        (None, _) | (_, TableChange::Hint(_)) => {}
+    let of_index = || catalog.table_of_index(action.table.0.as_deref(), &action.table.1);
+    match (find(&action.table).or_else(of_index), &action.change) {
+        (None, _) | (_, TableChange::AttachIndex(_)) => {}
+        (Some(table), TableChange::Hint(_) | TableChange::RenameIndex(_)) => {
+            locks.add(table.id, Mode::ShareUpdateExclusive)
+        }
         (Some(table), TableChange::Switch(..)) => locks.below(table.id, Mode::ShareRowExclusive),
         (Some(table), change) if let Some(other) = change.other().and_then(find) => {
             locks.parent(table);
@@ -62,6 +64,22 @@ pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, M
         (Some(table), _) => locks.below(table.id, Mode::AccessExclusive),
     }
     locks.found
+}
+
+/// The same of a statement about other objects. A trigger comes and goes between two writers of its table.
+pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    if let Some(relabel) = super::label::Relabel::of(sql) {
+        return relabel.locks(catalog);
+    }
+    let name = pg::parse(sql).ok().and_then(|mut all| all.pop()?.triggered_table());
+    let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    // The statement itself refuses a user without the privilege.
+    let is_allowed = |table: &&Table| {
+        let object = Securable::table(table);
+        catalog.check_owner(&object).or_else(|_| catalog.check(&object, acl::TRIGGER)).is_ok()
+    };
+    let members = table.filter(is_allowed).into_iter().flat_map(|table| catalog.with_partitions(table.id));
+    members.map(|member| (member.id, Mode::ShareRowExclusive)).collect()
 }
 
 struct Locks<'a> {
@@ -76,6 +94,11 @@ impl<'a> Locks<'a> {
         }
     }
 
+    /// A table and its partitions.
+    fn whole(&mut self, table: u32, mode: Mode) {
+        self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
     fn table(&self, name: &ObjectName) -> Option<&'a Table> {
         let name = RelationName::new(name).ok()?;
         self.catalog.resolve(name.schema.as_deref(), &name.name).ok()
@@ -83,7 +106,7 @@ impl<'a> Locks<'a> {
 
     fn named(&mut self, name: &ObjectName, mode: Mode) -> Option<&'a Table> {
         let table = self.table(name)?;
-        self.add(table.id, mode);
+        self.whole(table.id, mode);
         Some(table)
     }
 
@@ -91,7 +114,7 @@ impl<'a> Locks<'a> {
     fn parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
         self.defaults(table);
-        table.foreign_keys.iter().for_each(|key| self.add(key.parent, Mode::ShareRowExclusive));
+        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
     }
 
     /// The default partition of a table, with all below it.
@@ -143,7 +166,7 @@ impl<'a> Locks<'a> {
     }
 
     fn parents(&mut self, table: &TableDescriptor) {
-        table.foreign_keys.iter().for_each(|key| self.add(key.parent, Mode::AccessExclusive));
+        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
     }
 
     fn children(&mut self, table: &TableDescriptor, index: Option<u32>) {
@@ -198,7 +221,7 @@ impl<'a> Locks<'a> {
                     self.add(table.id, Mode::ShareUpdateExclusive);
                     let name = folded(name);
                     let key = table.foreign_keys.iter().find(|key| key.name == name);
-                    key.into_iter().for_each(|key| self.add(key.parent, Mode::RowShare));
+                    key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
                 }
                 AlterTableOperation::DropConstraint { name, drop_behavior, .. } => {
                     self.add(table.id, Mode::AccessExclusive);
@@ -213,6 +236,13 @@ impl<'a> Locks<'a> {
                     }
                 }
                 // Constraints on both sides may go, and name columns by their places.
+                AlterTableOperation::AddConstraint {
+                    constraint: TableConstraint::PrimaryKey(_) | TableConstraint::PrimaryKeyUsingIndex(_),
+                    ..
+                } => {
+                    self.add(table.id, Mode::AccessExclusive);
+                    self.children(table, None);
+                }
                 AlterTableOperation::DropColumn { .. } => {
                     self.add(table.id, Mode::AccessExclusive);
                     self.parents(table);
@@ -225,7 +255,7 @@ impl<'a> Locks<'a> {
 
     fn drop_constraint(&mut self, table: &TableDescriptor, name: &str, cascade: bool) {
         let key = table.foreign_keys.iter().find(|key| key.name == name);
-        key.into_iter().for_each(|key| self.add(key.parent, Mode::AccessExclusive));
+        key.into_iter().for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
         let index = table.indexes.iter().find(|index| index.name == name);
         if let Some(index) = index.filter(|_| cascade) {
             self.children(table, Some(index.id));

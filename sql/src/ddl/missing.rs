@@ -117,15 +117,13 @@ fn relation_kind(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(&'st
     oids::relation(catalog, &name.shown()).is_ok().then_some(("an index", "DROP INDEX"))
 }
 
-/// ALTER TABLE may rename a view, a sequence or an index, and set a view's defaults and options. Returns the statement for that kind.
+/// ALTER TABLE may rename a view, a sequence or an index, and set a view's defaults. Returns the statement for that kind.
 pub fn respelled(catalog: &CatalogSnapshot, alter: &AlterTable) -> Option<String> {
-    use AlterTableOperation::{AlterColumn, RenameColumn, RenameTable, SetOptionsParens};
+    use AlterTableOperation::{AlterColumn, RenameColumn, RenameTable};
     let RelationName { schema, name } = RelationName::new(&alter.name).ok()?;
     let [operation] = alter.operations.as_slice() else { return None };
     let kind = match (catalog.securable_relation(&(schema, name)).ok()?.class, operation) {
-        (Class::View, RenameTable { .. } | RenameColumn { .. } | AlterColumn { .. } | SetOptionsParens { .. }) => {
-            "VIEW"
-        }
+        (Class::View, RenameTable { .. } | RenameColumn { .. } | AlterColumn { .. }) => "VIEW",
         (Class::Sequence, RenameTable { .. }) => "SEQUENCE",
         (Class::Index, RenameTable { .. }) => "INDEX",
         _ => return None,
@@ -153,6 +151,7 @@ pub fn altered(
     let keywords = |text: &str| text.split(' ').take_while(is_keyword).collect::<Vec<_>>().join(" ");
     let action = match changes.first() {
         Some(AlterTableOperation::AlterColumn { op, .. }) => format!("ALTER COLUMN ... {}", keywords(&op.to_string())),
+        Some(AlterTableOperation::DropColumn { .. }) => "DROP COLUMN".to_owned(),
         other => keywords(&other.map(ToString::to_string).unwrap_or_default()),
     };
     let message = format!("ALTER action {action} cannot be performed on relation \"{}\"", name.name);

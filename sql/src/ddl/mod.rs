@@ -21,6 +21,7 @@ pub mod authorize;
 pub mod borders;
 pub mod check;
 pub mod column;
+pub mod comment;
 pub mod constraint;
 pub mod create_table;
 pub mod database;
@@ -35,7 +36,9 @@ pub mod fill;
 pub mod foreign_key;
 pub mod grant;
 pub mod heirs;
+pub mod hint;
 pub mod index;
+pub mod label;
 pub mod locks;
 pub mod materialized;
 pub mod membership;
@@ -180,10 +183,15 @@ impl Pending {
         for sequence in self.owned_sequences(table.id) {
             self.drop_sequence(&sequence);
         }
-        let with_it = self.catalog.users_of(table.id).filter(|object| object.goes_with(table.id));
-        let with_it: Vec<u32> = with_it.map(|object| object.id).collect();
-        with_it.into_iter().for_each(|object| self.drop_object(object));
+        self.drop_parts(table.id);
     }
+
+    /// Drops the triggers, rules and comments of a table or a sequence.
+    fn drop_parts(&mut self, relation: u32) {
+        let parts = self.catalog.users_of(relation).filter(|object| object.goes_with(relation));
+        Vec::from_iter(parts.map(|object| object.id)).into_iter().for_each(|object| self.drop_object(object));
+    }
+
     /// A new sequence.
     pub fn create_sequence(&mut self, sequence: Sequence) {
         self.created_sequences.push(sequence.id);
@@ -204,6 +212,7 @@ impl Pending {
         Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
         self.changes.put_sequences.retain(|known| known.id != sequence.id);
         self.changes.ended_values.push(sequence.value_id);
+        self.drop_parts(sequence.id);
         if !self.created_sequences.contains(&sequence.id) {
             self.changes.dropped_sequences.push(sequence.id);
         }

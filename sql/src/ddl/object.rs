@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{Defined, ObjectKind};
 
-use super::{Pending, authorize, constraint, expressions, extension, family, foreign_key, materialized, policy};
+use super::{
+    Pending, authorize, comment, constraint, expressions, extension, family, foreign_key, materialized, policy,
+};
 use crate::{
     catalog::{
         CatalogSnapshot, Object, ObjectDescriptor, Table,
@@ -19,13 +21,10 @@ use crate::{
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
 fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
-    let mut names = if parsed.stands_alone() {
-        names::for_definition(parsed.text(), catalog)
-    } else if parsed.drops_only_named() {
-        names::for_drop(parsed.text(), catalog)
-    } else {
-        names::all(parsed.text(), catalog)
-    }?;
+    let mut names = Arc::unwrap_or_clone(match parsed.stands_alone() {
+        true => names::for_definition(parsed.text(), catalog)?,
+        false => names::for_change(parsed, catalog)?,
+    });
     for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
         names.add_schema(temporary)?;
     }
@@ -45,16 +44,18 @@ pub async fn define(
     sql: &str,
     facts: &pg::Facts,
 ) -> SqlResult<Vec<SqlError>> {
-    // In the crate `pg` materialized views are tables.
-    let as_table = pg::materialized::split(sql).map(|(_, rest)| format!("COMMENT ON TABLE{rest}"));
-    let sql = as_table.as_deref().unwrap_or(sql);
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
     let parsed = parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-    check_commented(&parsed, as_table.is_some(), &pending.catalog)?;
+
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, facts).await;
     }
     let id = gateway.new_ids(1).await?;
+    if let Some((commented, text)) = parsed.comment()
+        && let Some(found) = comment::find(&pending.catalog, &commented)?
+    {
+        return comment::put(pending, id, found, text).map(|()| Vec::new());
+    }
     let mut names = names_for(&parsed, facts, &pending.catalog)?;
     let before = names.clone();
     let reworded = |report| policy::reworded(&pending.catalog, report);
@@ -74,8 +75,7 @@ pub async fn define(
     defined.dropped.iter().for_each(|id| pending.drop_object(*id));
     change_objects(pending, &defined, &names, (&text, facts))?;
     check_apart(&pending.catalog, &defined.changed)?;
-    // Rows have the labels of enums.
-    let is_reshaped = |id: u32| parsed.renames_label() || before.attributes(id) != names.attributes(id);
+    let is_reshaped = |id: u32| before.attributes(id) != names.attributes(id);
     check_reshaped(&pending.catalog, &defined, is_reshaped)?;
     operators.iter().try_for_each(|operator| check_users(&pending.catalog, operator))?;
     restate(pending, &before.users_of_renamed(&defined.changed, &names), (&before, &names))?;
@@ -106,8 +106,6 @@ pub async fn define(
         restore_public(pending);
     } else if let Some(object) = made {
         pending.put_object(new(object.kind, object.schema, object.name, (object.tables, object.objects)));
-    } else if let [table] = defined.noted_tables.as_slice() {
-        put_note(pending, new(ObjectKind::Note, String::new(), about(&text).to_owned(), (vec![*table], Vec::new())));
     }
     notices.retain(|notice| !notice.message.is_empty());
     // One that could not be made again would be in the way of every such statement from now on.
@@ -117,32 +115,10 @@ pub async fn define(
     Ok(notices)
 }
 
-/// Keeps a comment on a table or on its part, in the place of the comment before.
-fn put_note(pending: &mut Pending, note: Object) {
-    let is_older =
-        |known: &&Object| known.kind == ObjectKind::Note && (&known.name, &known.tables) == (&note.name, &note.tables);
-    let older =
-        note.tables.iter().flat_map(|table| pending.catalog.users_of(*table)).find(is_older).map(|known| known.id);
-    older.into_iter().for_each(|id| pending.drop_object(id));
-    pending.put_object(note);
-}
-
 /// `public` is a schema that every database has, once more.
 fn restore_public(pending: &mut Pending) {
     let gone: Vec<u32> = pending.catalog.objects().filter(|object| object.is_gone()).map(|gone| gone.id).collect();
     gone.into_iter().for_each(|gone| pending.drop_object(gone));
-}
-
-/// 42809 for a comment on a table that is a materialized view, and the reverse.
-fn check_commented(parsed: &pg::Parsed, is_materialized: bool, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    let Some((schema, name)) = parsed.commented_table() else { return Ok(()) };
-    match catalog.resolve(schema.as_deref(), &name) {
-        Ok(table) if table.family.materialized.is_some() != is_materialized => {
-            let kind = if is_materialized { "materialized view" } else { "table" };
-            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a {kind}")))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// 2BP01 for something that an extension came with.
@@ -274,11 +250,11 @@ pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> 
     Ok(())
 }
 
-/// 0A000 for a type whose values are in rows: they keep the attributes and labels that they were written with.
+/// 0A000 for a type whose values are in rows: they keep the attributes that they were written with.
 fn check_stored(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
     let Some((table, at)) = super::domain::columns(catalog, id).next() else { return Ok(()) };
     Err(SqlError::unsupported(format!(
-        "other attributes or labels for the type of column \"{}.{}\"",
+        "other attributes for the type of column \"{}.{}\"",
         table.name, table.columns[at].name
     )))
 }
@@ -449,6 +425,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
         .iter()
         .filter(|new| before.sequence(new.id).is_some_and(|old| (&old.schema, &old.name) != (&new.schema, &new.name)));
     changed.extend(renamed.map(|sequence| sequence.id));
+    changed.iter().filter_map(|id| before.sequence(*id)).try_for_each(|old| expressions::check_drawn(catalog, old))?;
     changed.extend(
         changes
             .put_objects
@@ -461,7 +438,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     for table in pending.tables_since(before).filter(is_other) {
         changed.insert(table.id);
         special_indexes::of(table).iter().try_for_each(|index| index.check())?;
-        if table.columns.iter().any(|column| column.generated.is_some()) {
+        if table.columns.iter().any(|column| column.generated.is_some() || column.drawing_default().is_some()) {
             names::of_table(table, catalog)?;
         }
     }
@@ -479,7 +456,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     }
     let objects: Vec<&Object> =
         changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
-    if objects.is_empty() || names::about_all(objects.iter().map(|object| object.id), catalog).is_ok() {
+    if objects.is_empty() || names::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
         return Ok(());
     }
     objects.into_iter().try_for_each(|object| {
@@ -543,8 +520,12 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     if (&now.schema, &now.name) == (&before.schema, &before.name) && columns(&now) == columns(before) {
         return Ok(());
     }
-    let made: Vec<Object> =
-        pending.catalog.users_of(before.id).filter(|object| object.tables.contains(&before.id)).cloned().collect();
+    let made: Vec<Object> = pending
+        .catalog
+        .users_of(before.id)
+        .filter(|object| object.kind != ObjectKind::Note && object.tables.contains(&before.id))
+        .cloned()
+        .collect();
     if made.is_empty() {
         return Ok(());
     }
@@ -563,23 +544,11 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let adds = known == named(before);
     let made =
         made.into_iter().filter(|object| !adds || matches!(object.kind, ObjectKind::View | ObjectKind::Condition));
-    let (notes, others): (Vec<Object>, Vec<Object>) = made.partition(|object| object.kind == ObjectKind::Note);
-    restate(pending, &others.iter().map(|object| object.id).collect::<Vec<_>>(), (&was, &is))?;
-    for note in notes {
-        let statements = note.statements.iter().filter_map(|text| was.restated_comment(text, &altered).transpose());
-        let statements = statements.collect::<Result<Vec<String>, _>>()?;
-        let Some(name) = statements.last().map(|text| about(text).to_owned()) else {
-            pending.drop_object(note.id);
-            continue;
-        };
-        let version = note.version + 1;
-        pending.put_object(Arc::new(ObjectDescriptor { statements, name, version, ..(*note).clone() }));
-    }
-    Ok(())
+    restate(pending, &Vec::from_iter(made.map(|object| object.id)), (&was, &is))
 }
 
 /// What names meant when a table was so.
-fn names_before(pending: &Pending, table: &Table) -> SqlResult<pg::Names> {
+fn names_before(pending: &Pending, table: &Table) -> SqlResult<Arc<pg::Names>> {
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::clone(table));
     names::around(table, &catalog)
@@ -593,9 +562,4 @@ pub fn users_of_column(pending: &Pending, table: &Table, column: usize) -> SqlRe
     let at = table.visible().position(|(at, _)| at == column).unwrap_or(usize::MAX - 1);
     let users = names_before(pending, table)?.users_of_column(table.id, at);
     Ok(users.into_iter().filter_map(|id| pending.catalog.object(id).cloned()).collect())
-}
-
-/// What a comment is about: its statement before IS.
-fn about(text: &str) -> &str {
-    text.rsplit_once(" IS ").or_else(|| text.rsplit_once(" is ")).map_or(text, |(about, _)| about)
 }

@@ -48,6 +48,7 @@ pub async fn add_key(
     new.key = key.columns.into_iter().map(place).collect();
     new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
     new.primary_key = Some(constraint);
+    super::alter::moved_columns(pending, table, &kept);
     let sources = kept.into_iter().map(Source::Column).collect();
     let what = "ALTER TABLE ADD PRIMARY KEY";
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), now_us: 0, what }, alone).await

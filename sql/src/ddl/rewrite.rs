@@ -25,6 +25,8 @@ const DRAWN: u64 = 1000;
 pub enum Source {
     /// A column of the old row.
     Column(usize),
+    /// A function of a column of the old row.
+    Mapped(usize, Mapping),
     /// An expression over the old row.
     Computed(Scalar),
     /// The next value of a sequence.
@@ -32,6 +34,9 @@ pub enum Source {
     /// A new row id.
     RowId,
 }
+
+/// Makes a new value of an old value.
+pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
 
 /// What becomes of the rows of a table.
 pub struct Rewrite {
@@ -89,6 +94,7 @@ async fn copy(gateway: &Gateway, (old, reader): (&TableDescriptor, &Txn), rewrit
             for (source, drawn) in sources.iter().zip(&mut drawn) {
                 made.push(match source {
                     Source::Column(at) => row[*at].clone(),
+                    Source::Mapped(at, map) => map(&row[*at])?,
                     Source::Computed(scalar) => {
                         scalar.eval(&Env { row: &row, params: &[], now_us: *now_us, settings: &settings })?
                     }

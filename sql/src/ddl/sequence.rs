@@ -216,6 +216,25 @@ async fn alter(
     Ok(None)
 }
 
+/// ALTER SEQUENCE … SET SCHEMA. 0A000 for the sequence of a column.
+pub fn move_to(pending: &mut Pending, old: &Sequence, schema: &str) -> SqlResult<()> {
+    if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
+        return Err(SqlError::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot move an owned sequence into another schema",
+        )
+        .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
+    }
+    let schema = pending
+        .catalog
+        .creation_schema(&RelationName { schema: Some(schema.to_owned()), name: old.name.clone() }, false)?;
+    if schema != old.schema && pending.catalog.has_relation(&schema, &old.name) {
+        return Err(store::duplicate_relation(&old.name));
+    }
+    pending.put_sequence(old, Arc::new(SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() }));
+    Ok(())
+}
+
 /// Defaults that draw from a sequence say its name.
 fn rename_in_defaults(pending: &mut Pending, old: &SequenceDescriptor) {
     let Some(name) = pending.catalog.sequence(old.id).map(|sequence| quoted(&sequence.name)) else {

@@ -21,6 +21,7 @@ use crate::{
     error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
     name::{RelationName, folded, quoted},
+    query::catalog::functions::order_words,
     row_engine::Expression,
 };
 
@@ -119,12 +120,14 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let descending = if column.column.options.sort == Some(OrderBySort::Desc) { " DESC" } else { "" };
+        let (options, descending) = (&column.column.options, column.column.options.sort == Some(OrderBySort::Desc));
+        let order = order_words(descending, options.nulls_first.unwrap_or(descending));
         let class =
             column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class, &method));
-        shown.push(format!("{label}{class}{descending}"));
+        shown.push(format!("{label}{class}{order}"));
         keys.push(SpecialKey { expr: text, column_type });
     }
+    create.include.iter().try_for_each(|name| super::alter::place_of(table, &folded(name)).map(|_| ()))?;
     let predicate = create.predicate.as_ref().map(ToString::to_string);
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {
@@ -164,7 +167,10 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
     let unique = if create.unique { "UNIQUE " } else { "" };
     let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
     let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
-    let options = if method == "btree" { String::new() } else { options(create) };
+    let included = Vec::from_iter(create.include.iter().map(|name| quoted(&folded(name))));
+    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
+    let nulls = if create.nulls_distinct == Some(false) { " NULLS NOT DISTINCT" } else { "" };
+    let options = format!("{included}{nulls}{}", options(create));
     format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 

@@ -1,11 +1,10 @@
 //! Whether the rows that are there keep a constraint that comes. `txn` sees them ([`super::constraint::Alone::reader`]).
 
-use bytes::Bytes;
 use kv::{ScanOptions, Txn};
 
-use super::index::not_created;
+use super::{constraint::Alone, index::not_created};
 use crate::{
-    catalog::{ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor},
+    catalog::{CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor},
     codec::TableCodec,
     ddl::{check::Check, rewrite::violated},
     dml::{
@@ -18,45 +17,47 @@ use crate::{
     types::Datum,
 };
 
-/// Rows whose parents are looked up at a time.
-const ROWS_AT_ONCE: usize = 1000;
-
-/// 23503 for a row without its parent. Both tables are read at one snapshot.
-pub async fn foreign_key(txn: &Txn, child: &Table, parent: &Table, key: &ForeignKeyDescriptor) -> SqlResult<()> {
-    let (codec, parents) = (TableCodec::new(child), Parents::new(parent, key)?);
-    let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
-    let mut asked: Vec<(Bytes, Vec<Datum>)> = Vec::new();
-    while let Some(page) = scan.next_page().await? {
-        for (row_key, value) in page.rows {
-            let row = codec.decode(&row_key, &value)?;
-            let Some(values) = child_values(key, &row) else { continue };
-            let wanted = match parent_values(parent, key, &values)? {
-                Some(wanted) => parents.key_of(&wanted)?,
-                None => None,
-            };
-            let Some(wanted) = wanted else { return Err(orphan(child, parent, key, &values)) };
-            asked.push((wanted, values));
-        }
-        if asked.len() >= ROWS_AT_ONCE {
-            all_there(txn, child, parent, key, &mut asked).await?;
-        }
-    }
-    all_there(txn, child, parent, key, &mut asked).await
+/// 23503 for a row without its parent.
+pub async fn foreign_key(
+    place: (&Gateway, &Alone),
+    catalog: &CatalogSnapshot,
+    child: &Table,
+    key: &ForeignKeyDescriptor,
+) -> SqlResult<()> {
+    let Some(parent) = catalog.by_id(key.parent) else { return Ok(()) };
+    first_orphan(place, catalog, (child, parent), key)
+        .await?
+        .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
 }
 
-async fn all_there(
-    txn: &Txn,
-    child: &Table,
-    parent: &Table,
+/// The key's values in a row without its parent. All tables are read at one snapshot.
+pub async fn first_orphan(
+    (gateway, alone): (&Gateway, &Alone),
+    catalog: &CatalogSnapshot,
+    (child, parent): (&Table, &Table),
     key: &ForeignKeyDescriptor,
-    asked: &mut Vec<(Bytes, Vec<Datum>)>,
-) -> SqlResult<()> {
-    let (keys, values): (Vec<Bytes>, Vec<Vec<Datum>>) = std::mem::take(asked).into_iter().unzip();
-    let found = txn.get_many(&keys).await?;
-    match found.iter().position(Option::is_none) {
-        Some(at) => Err(orphan(child, parent, key, &values[at])),
-        None => Ok(()),
+) -> SqlResult<Option<Vec<Datum>>> {
+    let holders = catalog.holders(key)?;
+    let read = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
+    let (txn, codec) = (alone.reader(gateway, &read, "a FOREIGN KEY constraint").await?, TableCodec::new(child));
+    let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
+    while let Some(page) = alone.guard.run(async { Ok(scan.next_page().await?) }).await? {
+        let mut open = Vec::new();
+        for (row_key, value) in page.rows {
+            let Some(values) = child_values(key, &codec.decode(&row_key, &value)?) else { continue };
+            let Some(wanted) = parent_values((child, parent), key, &values)? else { return Ok(Some(values)) };
+            open.push((wanted, values));
+        }
+        for (holder, key) in &holders {
+            let wanted = Vec::from_iter(open.iter().map(|(wanted, _)| wanted.clone()));
+            let mut found = Parents::new(holder, key)?.present(&txn, &wanted).await?.into_iter();
+            open.retain(|_| found.next() != Some(true));
+        }
+        if let Some((_, values)) = open.into_iter().next() {
+            return Ok(Some(values));
+        }
     }
+    Ok(None)
 }
 
 /// 23505 for a value that several rows have, when entries do not say so by themselves; 23502 for a NULL in a primary key. The index is

@@ -190,7 +190,7 @@ impl Resolved {
 
     /// The rows before and after.
     pub fn pairs(&self) -> Vec<foreign::Pair> {
-        let pair = |old, row: &Vec<Datum>| foreign::Pair { old, new: Some(row.clone()) };
+        let pair = |old, row: &Vec<Datum>| foreign::Pair { moved: false, old, new: Some(row.clone()) };
         let fresh = self.fresh.iter().map(|(_, row)| pair(None, row));
         let changed = |(_, change): &(usize, Change)| pair(Some(change.old.clone()), &change.row);
         fresh.chain(self.changes.iter().map(changed)).collect()

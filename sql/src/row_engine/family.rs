@@ -23,7 +23,7 @@ use super::{
 use crate::{
     catalog::ColumnDescriptor,
     dml::{
-        Target,
+        Pair, Target,
         locking::{MAX_ROUNDS, restless},
         target::Change,
     },
@@ -134,7 +134,7 @@ pub(super) async fn change(run: &Run<'_>, named: Member, (tables, work): (&mut T
         shown.extend(member.shown(rows)?);
     }
     // Rows that belong to another partition now: they go, and come there.
-    let mut coming = Vec::new();
+    let (mut coming, mut left) = (Vec::new(), Vec::new());
     for Group { member, written, changes } in moved {
         let triggers = member.triggers(run, WriteKind::Update);
         let (written, changes) = triggers.before_changes(&member.target, tables, written, changes).await?;
@@ -144,10 +144,19 @@ pub(super) async fn change(run: &Run<'_>, named: Member, (tables, work): (&mut T
         let gone = write::becoming(WriteKind::Delete, (&member.change, &member.target), tables, &old)?;
         let triggers = member.triggers(run, WriteKind::Delete);
         let rows = write::replace((run, &triggers), &member.target, (tables, work), (written, gone)).await?;
+        let gone = rows.iter().map(|(row, _)| member.target.codec.key(row)).collect::<SqlResult<HashSet<Bytes>>>()?;
+        let changes =
+            changes.into_iter().filter(|change| member.target.table.is_linked() && gone.contains(&change.old_key));
+        let pairs =
+            Vec::from_iter(changes.map(|change| Pair { old: Some(change.old), new: Some(change.row), moved: true }));
+        left.push((member, pairs));
         coming.extend(rows.into_iter().map(|(_, written)| written));
     }
     if !coming.is_empty() {
         shown.extend(insert(run, named, coming, (tables, work)).await?);
+    }
+    for (member, pairs) in left {
+        write::settle(run, &member.target, work, || pairs).await?;
     }
     Ok(shown)
 }

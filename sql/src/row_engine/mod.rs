@@ -28,7 +28,7 @@ mod columns;
 mod expression;
 mod family;
 mod host;
-mod kept_names;
+pub mod kept_names;
 mod locks;
 mod lookup;
 pub mod names;

@@ -1,4 +1,4 @@
-//! The tables, sequences and objects of a catalog snapshot that a statement can name, as `pg` wants them. PURE.
+//! The tables, sequences and objects of a catalog snapshot that a statement can name, as `pg` wants them.
 //!
 //! A statement that names a view or a function names all that is in its text, too.
 
@@ -7,12 +7,17 @@ use std::{
     sync::Arc,
 };
 
-use pg::{Names, NewColumn, ObjectKind, Unique, oids::object_of};
+use pg::{
+    Names, NewColumn, ObjectKind, Unique,
+    definitions::{is_comment, without_body},
+    oids::object_of,
+};
 
+use super::kept_names::{self, Kept, Sources};
 use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
-        descriptor::{IndexDescriptor, PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
+        descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
         directory::words,
         sequence::Owner,
     },
@@ -52,7 +57,7 @@ struct Wanted<'a> {
     writes: bool,
     /// It may speak of relations that it does not name: of all, as `regclass` does.
     speaks: bool,
-    /// Names of constraints count: statements make or change objects.
+    /// Checks and indexes that call functions count: statements make or change objects.
     constraints: bool,
     /// Functions may run.
     runs: bool,
@@ -62,33 +67,7 @@ struct Wanted<'a> {
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted::new(sql, snapshot);
     wanted.follow();
-    wanted.names().map(Arc::new)
-}
-
-/// What a statement may speak of. All that speak of the same have the same names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spoken {
-    /// Ids of tables, and whether more than their rows counts.
-    tables: Vec<(u32, bool)>,
-    objects: Vec<u32>,
-    sequences: BTreeSet<u32>,
-    system: BTreeSet<(&'static str, String)>,
-    /// Any relation.
-    speaks: bool,
-}
-
-/// What a statement may speak of, and what makes its names.
-pub fn spoken(sql: &str, snapshot: &CatalogSnapshot) -> (Spoken, impl FnOnce() -> SqlResult<Names>) {
-    let mut wanted = Wanted::new(sql, snapshot);
-    wanted.follow();
-    let spoken = Spoken {
-        tables: wanted.tables.keys().map(|id| (*id, wanted.named.contains(id))).collect(),
-        objects: wanted.objects.keys().copied().collect(),
-        sequences: wanted.sequences.clone(),
-        system: wanted.system.clone(),
-        speaks: wanted.speaks,
-    };
-    (spoken, move || wanted.names())
+    wanted.names()
 }
 
 /// The text of a statement, and those of the objects that it can name.
@@ -107,45 +86,102 @@ pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
 }
 
 /// What the names of an object mean, itself included.
-pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    about_all([id].into_iter(), snapshot)
+pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
-/// The same for several objects.
-pub fn about_all(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+/// Some objects, or some tables with nothing but their columns, and names that have them.
+pub struct Group {
+    /// Their ids.
+    pub ids: Vec<u32>,
+    /// The names. They also have what the members are made of.
+    pub kept: Arc<Kept>,
+}
+
+/// The ids that one group spans. The time to make names grows with the square of their number, or faster.
+const GROUP_IDS: u32 = 32;
+
+/// Groups for objects or tables, whose ids ascend. A new object changes only one group. Operators name each other, and stay together.
+pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
+    let place = |id: u32| match snapshot.object(id) {
+        Some(object) if object.kind == ObjectKind::Operator => 0,
+        Some(_) => id / GROUP_IDS,
+        None => id / (GROUP_IDS * GROUP_IDS),
+    };
+    Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(|ids| group(ids.to_vec(), snapshot)).collect()
+}
+
+fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
-    ids.for_each(|id| wanted.by_id(id));
+    for id in &ids {
+        wanted.by_id(*id);
+        snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
+    }
     wanted.follow();
-    wanted.names()
+    let schemas =
+        wanted.tables.values().map(|table| &table.schema).chain(wanted.objects.values().map(|object| &object.schema));
+    let schemas = Vec::from_iter(schemas.filter_map(|name| snapshot.schema(name)).map(|schema| (schema.id, schema)));
+    wanted.objects.extend(schemas);
+    Ok(Group { ids, kept: wanted.kept()? })
 }
 
 /// A table with the objects that are made of it or of the tables above it.
-pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted::defining("", snapshot);
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
-    wanted.users(|_| true);
+    wanted.users();
     wanted.names()
 }
 
 /// What the names of a statement mean that [stands alone](pg::Parsed::stands_alone).
-pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::defining(sql, snapshot);
+pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    // The words of a comment name nothing.
+    let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
+    let mut wanted = Wanted::defining(text.map_or(sql, |(head, _)| head), snapshot);
     wanted.follow();
-    wanted.users(|kind| kind == ObjectKind::Note && pg::definitions::is_comment(sql));
     wanted.names()
 }
 
-/// The objects that a [plain DROP](pg::Parsed::drops_only_named) names, and all that may stand in its way.
-pub fn for_drop(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::defining(sql, snapshot);
-    wanted.follow();
-    let may_go = |object: &&&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Function);
-    let named = wanted.objects.values().filter(may_go).map(|object| object.id);
-    let users = closure(named, |id| snapshot.users_of(id).map(|user| user.id));
-    users.into_iter().for_each(|id| wanted.by_id(id));
-    wanted.dependent_tables();
+/// For any other statement about objects: those that it names, and all that depends on them.
+pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let (text, mut wanted) = (statement.text(), Wanted::defining(statement.text(), snapshot));
+    let words = words(text);
+    let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
+    let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let mut changed = Vec::from_iter(named.map(|object| object.id));
+    if statement.changes_schemas() {
+        let all = (snapshot.tables().map(|table| (table.id, &table.schema)))
+            .chain(snapshot.sequences().map(|sequence| (sequence.id, &sequence.schema)))
+            .chain(snapshot.objects().map(|object| (object.id, &object.schema)));
+        changed.extend(all.filter(|(_, schema)| has_name(text, &words, schema)).map(|(id, _)| id));
+    }
+    let changed = closure(changed, |id| snapshot.users_of(id).map(|user| user.id));
+    changed.iter().for_each(|id| wanted.by_id(*id));
+    wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
+    let depends = |table: &&Table| {
+        let types = table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid()));
+        let called = table.family.callable.objects().iter().map(|object| object.id);
+        types.chain(called).chain([table.id]).any(|id| changed.contains(&id))
+    };
+    snapshot.tables().filter(depends).for_each(|table| wanted.table(table));
     wanted.follow();
     wanted.names()
+}
+
+/// A text with these words has the name. A name in quotes may be any text.
+fn has_name(text: &str, words: &BTreeSet<String>, name: &str) -> bool {
+    words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")))
+}
+
+fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
+    let mut names = std::iter::once(&object.name).chain(&object.others);
+    match object.kind {
+        ObjectKind::Note | ObjectKind::Extension | ObjectKind::Query | ObjectKind::Condition | ObjectKind::Database => {
+            false
+        }
+        ObjectKind::Operator => names.any(|name| text.contains(name)),
+        _ => names.any(|name| has_name(text, words, name)),
+    }
 }
 
 /// The ids that `step` reaches from `first`, and those of `first`.
@@ -160,39 +196,9 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
 }
 
 /// What the names in expressions of a table mean.
-pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::new("", snapshot);
+pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
-    wanted.follow();
-    wanted.names()
-}
-
-/// The same with all objects, for a statement that makes or changes some.
-pub fn all(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::defining(sql, snapshot);
-    snapshot.objects().for_each(|object| wanted.object(object));
-    let schemas = snapshot.of_kind(ObjectKind::Schema);
-    let lower = sql.to_lowercase();
-    let schemas = schemas.map(|schema| schema.name.as_str()).chain([PUBLIC_SCHEMA]);
-    let named: Vec<&str> =
-        schemas.filter(|name| lower.contains("schema") && lower.contains(&name.to_lowercase())).collect();
-    let said = if lower.contains("index") { words(sql) } else { BTreeSet::new() };
-    let indexed = snapshot.candidates_in(&said).into_iter().filter_map(|id| snapshot.by_id(id));
-    indexed.filter(|table| said.iter().any(|word| table.has_index(word))).for_each(|table| wanted.table(table));
-    wanted.dependent_tables();
-    // Whoever drops a schema has to hear what is in it.
-    snapshot.tables().filter(|table| named.contains(&table.schema.as_str())).for_each(|table| wanted.table(table));
-    let sequences = snapshot.sequences().filter(|sequence| named.contains(&sequence.schema.as_str()));
-    wanted.sequences.extend(sequences.map(|sequence| sequence.id));
-    wanted.follow();
-    wanted.names()
-}
-
-/// All objects, and the tables with nothing but their columns: for the types of their rows.
-pub fn of_rows(snapshot: &CatalogSnapshot) -> SqlResult<Names> {
-    let mut wanted = Wanted::new("", snapshot);
-    snapshot.tables().for_each(|table| wanted.one(table));
-    snapshot.objects().for_each(|object| wanted.object(object));
     wanted.follow();
     wanted.names()
 }
@@ -220,18 +226,9 @@ impl<'a> Wanted<'a> {
         Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
     }
 
-    /// Adds the tables that depend on a type or a function of a user.
-    fn dependent_tables(&mut self) {
-        let depends = |table: &&Table| {
-            !table.family.callable.is_empty()
-                || table.columns.iter().any(|column| object_of(column.column_type.pg_type.oid()).is_some())
-        };
-        self.snapshot.tables().filter(depends).for_each(|table| self.table(table));
-    }
-
-    /// Adds the objects of some kinds that are made of the wanted tables.
-    fn users(&mut self, counts: impl Fn(ObjectKind) -> bool) {
-        let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id)).filter(|object| counts(object.kind));
+    /// Adds the objects that are made of the wanted tables.
+    fn users(&mut self) {
+        let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
         self.follow();
     }
@@ -273,13 +270,12 @@ impl<'a> Wanted<'a> {
     }
 
     fn object(&mut self, object: &'a Object) {
-        if self.objects.insert(object.id, object).is_some() {
+        if object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
             return;
         }
-        // The words of a comment name nothing.
-        if object.kind != ObjectKind::Note {
-            self.texts.extend(object.statements.iter().cloned());
-        }
+        let is_unread = object.kind == ObjectKind::Function && !self.runs;
+        let statements = object.statements.iter().filter(|text| !is_comment(text));
+        self.texts.extend(statements.map(|text| if is_unread { without_body(text) } else { text.clone() }));
         object.objects.iter().for_each(|id| self.by_id(*id));
         for table in object.tables.iter().filter_map(|id| self.snapshot.by_id(*id)) {
             self.table(table);
@@ -300,9 +296,7 @@ impl<'a> Wanted<'a> {
     /// Adds what a text can name.
     fn text(&mut self, text: &str) {
         let (words, snapshot) = (words(text), self.snapshot);
-        // A name in quotes may be any text.
-        let is_named =
-            |name: &str| words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")));
+        let is_named = |name: &str| has_name(text, &words, name);
         self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
         self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
         // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
@@ -321,18 +315,11 @@ impl<'a> Wanted<'a> {
         if self.runs && words.contains("execute") && (words.contains("language") || words.contains("do")) {
             snapshot.tables().for_each(|table| self.table(table));
         }
-        let named = |object: &&Object| {
-            let mut names = std::iter::once(&object.name).chain(&object.others);
-            match object.kind {
-                ObjectKind::Note
-                | ObjectKind::Extension
-                | ObjectKind::Query
-                | ObjectKind::Condition
-                | ObjectKind::Database => false,
-                ObjectKind::Operator => names.any(|name| text.contains(name)),
-                _ => names.any(|name| is_named(name)),
-            }
+        // Many tables may have a trigger of one name. A statement means those of the tables that it names.
+        let is_near = |object: &Object| {
+            object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
         };
+        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
         for id in snapshot.candidates_in(&words) {
             snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
             snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
@@ -356,8 +343,31 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    fn names(self) -> SqlResult<Names> {
-        let mut making = Making { names: Names::new(), done: BTreeSet::new(), wanted: &self };
+    fn names(&self) -> SqlResult<Arc<Names>> {
+        self.kept().map(|kept| Arc::clone(&kept.names))
+    }
+
+    fn kept(&self) -> SqlResult<Arc<Kept>> {
+        let snapshot = self.snapshot;
+        let sources = || Sources {
+            tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
+            objects: self.objects.values().copied().cloned().collect(),
+            sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
+            system: self.system.clone(),
+            constraints: self.constraints,
+            relations: None,
+        };
+        let own = kept_names::of(sources(), || self.make())?;
+        if !self.speaks {
+            return Ok(own);
+        }
+        let views = snapshot.of_kind(ObjectKind::View).cloned().collect();
+        let relations = Some((snapshot.tables().cloned().collect(), snapshot.sequences().cloned().collect(), views));
+        kept_names::of(Sources { relations, ..sources() }, || with_relations(Names::clone(&own.names), snapshot))
+    }
+
+    fn make(&self) -> SqlResult<Names> {
+        let mut making = Making { names: Names::new(), done: BTreeSet::new(), wanted: self };
         for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
             making.object(schema)?;
         }
@@ -375,9 +385,6 @@ impl<'a> Wanted<'a> {
         }
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
-        if self.speaks {
-            making.others()?;
-        }
         Ok(making.names)
     }
 }
@@ -389,28 +396,22 @@ struct Making<'a> {
     wanted: &'a Wanted<'a>,
 }
 
-impl Making<'_> {
-    /// The names of all relations that are not there yet.
-    fn others(&mut self) -> SqlResult<()> {
-        let names = &mut self.names;
-        for table in self.wanted.snapshot.tables() {
-            let mut add = |oid, name: &str| names.add_name(oid, &table.schema, name);
-            add(oids::of(table.id), &table.name)?;
-            if let Some(key) = &table.primary_key {
-                add(oids::primary_index(table), key)?;
-            }
-            table.indexes.iter().try_for_each(|index| add(oids::of(index.id), &index.name))?;
-            table.special_indexes.iter().try_for_each(|index| add(oids::of(index.id), &index.name))?;
-        }
-        for sequence in self.wanted.snapshot.sequences() {
-            names.add_name(oids::of(sequence.id), &sequence.schema, &sequence.name)?;
-        }
-        for view in self.wanted.snapshot.of_kind(ObjectKind::View) {
-            names.add_name(oids::view(view.id), &view.schema, &view.name)?;
-        }
-        Ok(())
+/// Adds the names of all relations that are not there yet.
+fn with_relations(mut names: Names, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    for table in snapshot.tables() {
+        names.add_name(oids::of(table.id), &table.schema, &table.name)?;
+        oids::indexes(table).try_for_each(|(oid, name)| names.add_name(oid, &table.schema, name))?;
     }
+    for sequence in snapshot.sequences() {
+        names.add_name(oids::of(sequence.id), &sequence.schema, &sequence.name)?;
+    }
+    for view in snapshot.of_kind(ObjectKind::View) {
+        names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    Ok(names)
+}
 
+impl Making<'_> {
     fn table(&mut self, table: &TableDescriptor) -> SqlResult<()> {
         if !self.done.insert(table.id) {
             return Ok(());
@@ -435,17 +436,17 @@ impl Making<'_> {
             true => add(&mut self.names, table, self.wanted.snapshot)?,
             false => add_rows(&mut self.names, table)?,
         }
-        if self.wanted.constraints {
-            // Only what hangs on others has to be said in full.
-            let calls = !table.family.callable.is_empty();
-            let said = |expr| if calls { expr } else { "true" };
-            let checks = table.checks.iter().map(|check| (&check.name, said(&check.expr), check.id));
-            let keys = table.foreign_keys.iter().map(|key| (&key.name, "true", key.id));
-            checks.chain(keys).try_for_each(|(name, expr, id)| {
-                self.names.add_constraint((&table.schema, &table.name), (name, expr), oids::of(id))
-            })?;
+        // Only what may depend on a function is needed.
+        if self.wanted.constraints && !table.family.callable.is_empty() {
+            for check in &table.checks {
+                self.names.add_constraint(
+                    (&table.schema, &table.name),
+                    (&check.name, &check.expr),
+                    oids::of(check.id),
+                )?;
+            }
             let btree = |index: &&SpecialIndex| !index.unique && index.definition.contains(" USING btree ");
-            for index in table.special_indexes.iter().filter(|index| calls && btree(index)) {
+            for index in table.special_indexes.iter().filter(btree) {
                 self.names.add_index(oids::of(index.id), &index.statement(table))?;
             }
         }
@@ -474,11 +475,7 @@ impl Making<'_> {
         let parts = closure([object.id], |id| {
             self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
         });
-        match self.names.add_object_of(object.id, &object.statements, &object.path, &parts) {
-            // A comment on something that has another name by now.
-            Err(_) if object.kind == ObjectKind::Note => Ok(()),
-            other => Ok(other?),
-        }
+        Ok(self.names.add_object_of(object.id, &object.statements, &object.path, &parts)?)
     }
 }
 
@@ -490,10 +487,10 @@ fn add_rows(names: &mut Names, table: &TableDescriptor) -> SqlResult<()> {
 
 /// A partitioned table and all that is below it, and the tables above. `apart`: this one is no partition yet.
 pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlResult<Names> {
-    let mut names = Names::with_types(snapshot.searched().database);
     let above: Vec<&Table> =
         std::iter::successors(snapshot.partitioned(table), |table| snapshot.partitioned(table.id)).collect();
-    let all = above.into_iter().rev().chain(snapshot.descendants(table));
+    let all = Vec::from_iter(above.into_iter().rev().chain(snapshot.descendants(table)));
+    let mut names = snapshot.callable(all.iter().filter_map(|table| table.family.partitioned_by.as_deref())).names()?;
     for table in all {
         match &table.family.partitioned_by {
             None => add_rows(&mut names, table)?,

@@ -7,7 +7,7 @@ use std::{
 
 use pg::{Kind, ObjectKind, Statement, WriteKind};
 
-use super::kept_names;
+use super::names;
 use crate::{
     catalog::{CatalogSnapshot, Sequence, Table},
     ddl::check,
@@ -114,7 +114,7 @@ impl RowPlan {
         // A client may declare a parameter with a type that the text does not name.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
         let spoken = types.fold(sql.to_owned(), |text, known| text + " " + &quoted(&known.name));
-        let names = kept_names::of(&spoken, catalog)?;
+        let names = names::of(&spoken, catalog)?;
         match parsed.kind() {
             Kind::Code => return Self::of_code((&parsed, sql), names, catalog, facts),
             Kind::Rows => {}
@@ -149,7 +149,7 @@ impl RowPlan {
     /// A plan that does nothing itself, and in which the triggers of [`RowPlan::text_of_triggers`] can fire.
     pub fn of_triggers(sql: &Arc<str>, catalog: &Arc<CatalogSnapshot>, facts: &pg::Facts) -> SqlResult<Self> {
         let nothing = pg::parse("SELECT")?.pop().ok_or_else(refused)?;
-        let statement = Statement::new(&nothing, kept_names::of(sql, catalog)?, &[], false, facts)?;
+        let statement = Statement::new(&nothing, names::of(sql, catalog)?, &[], false, facts)?;
         Ok(RowPlan { calls: true, ..Self::over(statement, catalog, Arc::clone(sql))? })
     }
 

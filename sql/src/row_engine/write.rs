@@ -78,7 +78,12 @@ pub(super) async fn run(
 }
 
 /// Keeps constraints after rows were changed, with the triggers of what foreign keys change further.
-async fn settle(run: &Run<'_>, target: &Target, work: &Work<'_>, pairs: impl FnOnce() -> Vec<Pair>) -> SqlResult<()> {
+pub(super) async fn settle(
+    run: &Run<'_>,
+    target: &Target,
+    work: &Work<'_>,
+    pairs: impl FnOnce() -> Vec<Pair>,
+) -> SqlResult<()> {
     let statements = Mutex::default();
     work.settle_with(&target.table, pairs, Some(&statements)).await?;
     for statement in statements.into_inner() {
@@ -121,6 +126,8 @@ pub(super) async fn replace(
     }
     let (written, changes) = (kept, changed);
     match triggers.kind {
+        // Rows that move to another partition are settled when they are there.
+        WriteKind::Delete if run.change().is_some_and(|change| change.kind == WriteKind::Update) => {}
         WriteKind::Delete => settle(run, target, work, || Pair::deleted(&changes)).await?,
         _ => settle(run, target, work, || Pair::updated(&changes)).await?,
     }

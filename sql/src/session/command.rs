@@ -3,8 +3,8 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use datafusion::sql::sqlparser::ast::{
-    AlterIndexOperation, AlterTable, DateTimeField, DiscardObject, Expr, Ident, ObjectType, Reset, Set, Statement,
-    TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
+    AlterColumnOperation, AlterTable, AlterTableOperation, DateTimeField, DiscardObject, Expr, Ident, ObjectType,
+    Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
 };
 use futures::FutureExt;
 use pg::access::AccessChange;
@@ -22,11 +22,8 @@ use crate::{
     access::{Class, Securable},
     catalog::{CatalogSnapshot, Table},
     ddl::{
-        Pending, action,
-        alter::{Altering, rename_index},
-        authorize,
-        constraint::Alone,
-        create_table, database, domain, drop_table, family, heirs, index, locks, materialized, missing, object, owner,
+        Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
+        drop_table, family, foreign_key, heirs, index, label::Relabel, locks, materialized, missing, object, owner,
         policy, role, sequence, truncate,
     },
     dml::Isolation,
@@ -34,6 +31,7 @@ use crate::{
     eval::{Compiler, ParamTypes, Refusal},
     name::{RelationName, folded, quoted},
     notify::Change,
+    planted::Planted,
     query::catalog::oids,
     row_engine,
     statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
@@ -432,7 +430,12 @@ impl Session {
         }
         let created = self.schema_change(SchemaStatement::Sql(statement), single).await;
         created.map_err(|error| {
-            mistake().filter(|found| found.position.is_some() && found.message == error.message).unwrap_or(error)
+            mistake()
+                .filter(|found| {
+                    found.position.is_some()
+                        && (found.message == error.message || found.message.contains(" in DEFAULT expression"))
+                })
+                .unwrap_or(error)
         })
     }
 
@@ -489,6 +492,9 @@ impl Session {
                 };
                 self.lock_for("a policy", table).await?;
             }
+            SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
+                self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+            }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
             | SchemaStatement::Sequence(_)
@@ -544,6 +550,8 @@ impl Session {
             }
         })?;
         owner::settle(&before, &mut pending)?;
+        foreign_key::settle(&before, &mut pending)?;
+        comment::settle(&before, &mut pending);
         authorize::defaults(&before, &pending)?;
         self.schema_changes += 1;
         let open = self.open(false)?;
@@ -582,6 +590,11 @@ impl Session {
         let place = family::Place { gateway: &gateway, alone, facts: &facts };
         let (tag, notices) = match statement {
             SchemaStatement::Sql(statement) => return self.change_by(pending, statement, alone).await,
+            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(relabel) = Relabel::of(sql) => {
+                let before = Arc::clone(&pending.catalog);
+                self.define(pending, sql, tag).await?;
+                return relabel.follow(place, pending, &before).await.map(|()| tag);
+            }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Sequence(statement) => return self.change_sequence(pending, statement).await,
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
@@ -701,10 +714,6 @@ impl Session {
                 self.alter(pending, alter, alone).await?;
                 "ALTER TABLE"
             }
-            Statement::AlterIndex { name, operation: AlterIndexOperation::RenameIndex { index_name } } => {
-                rename_index(pending, name, index_name)?;
-                "ALTER INDEX"
-            }
             other => match missing::drop(&pending.catalog, other)? {
                 Some((tag, notices)) => {
                     self.notices.extend(notices);
@@ -731,10 +740,11 @@ impl Session {
         for operation in &alter.operations {
             // The one before may have changed it.
             let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(&table));
-            heirs::check(&pending.catalog, &table, operation)?;
             if alter.only {
                 heirs::check_only(&table, operation)?;
             }
+            let before = Arc::clone(&pending.catalog);
+            heirs::check(&before, &table, operation)?;
             let notices = altering.change(pending, &table, operation).await?;
             self.notices.extend(notices);
             if !table.family.has_others_rows() {
@@ -744,13 +754,20 @@ impl Session {
             for heir in below.into_iter().filter(|_| !alter.only) {
                 let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
                 let (Some(now), Some(heir)) = (now, heir) else { continue };
-                self.notices.extend(heirs::merges(operation, &heir));
-                if let Some(operation) = heirs::followed(operation, (&table, &now), &heir)? {
+                self.notices.extend(heirs::merge(pending, &before, operation, &heir));
+                if let Some(operation) = heirs::followed(&pending.catalog, operation, (&table, &now), &heir)? {
                     let notices = altering.change(pending, &heir, &operation).await?;
                     self.notices.extend(notices);
                 }
             }
             family::check_keys(pending, table.id)?;
+        }
+        for operation in &alter.operations {
+            if let AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { .. } } =
+                operation
+            {
+                foreign_key::check_retyped((&gateway, alone), &pending.catalog, table.id, &folded(column_name)).await?;
+            }
         }
         Ok(())
     }

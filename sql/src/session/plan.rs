@@ -155,6 +155,8 @@ impl Linked {
             let of = |kind: &WriteKind| match kind {
                 WriteKind::Insert => Self::updating(table, &assigned).max(Self::inserting(table)),
                 WriteKind::Delete => Self::deleting(table),
+                // The row may move to another partition.
+                _ if change.table.family.partitioned_by.is_some() && table.is_linked() => Linked::Keys,
                 _ => Self::updating(table, &assigned),
             };
             change.events.iter().map(of).max().unwrap_or(Linked::No)

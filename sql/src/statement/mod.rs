@@ -13,6 +13,7 @@ pub mod materialized;
 pub mod parse;
 pub mod partition_columns;
 pub mod regrouped;
+mod respelled;
 pub mod row_lock;
 pub mod sequence;
 pub mod split;

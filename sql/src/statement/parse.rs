@@ -11,8 +11,8 @@ use datafusion::sql::sqlparser::{
 };
 
 use super::{
-    Command, as_of, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, row_lock, sequence,
-    split::skip_blank,
+    Command, as_of, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, respelled, row_lock,
+    sequence, split::skip_blank,
 };
 use crate::error::{SqlError, SqlResult, SqlState};
 
@@ -82,12 +82,9 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
                 return Ok(overridden(statement(&rest, sql)?, overriding));
             }
         }
-        "PREPARE" => {
-            refuse_two_phase(body)?;
-            return inner::prepare(sql).map(|prepare| Command::Prepare(Arc::new(prepare)));
-        }
+        "PREPARE" => return inner::prepare(sql).map(|prepare| Command::Prepare(Arc::new(prepare))),
         "EXPLAIN" => return inner::explain(sql).map(|explain| Command::Explain(Arc::new(explain))),
-        "COMMIT" | "ROLLBACK" => refuse_two_phase(body)?,
+
         "DECLARE" => return cursor::declare(sql).map(|declare| Command::Declare(Arc::new(declare))),
         "FETCH" | "MOVE" => {
             let fetch = pg::Fetch::parse(sql).map_err(|error| SqlError::located(error, sql))?;
@@ -187,39 +184,12 @@ fn logged(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens
 }
 
-/// What a transaction manager over several databases says.
-fn refuse_two_phase(body: &str) -> SqlResult<()> {
-    let mut words = body.split_ascii_whitespace().map(str::to_ascii_uppercase);
-    let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let named = words.next().is_some_and(|third| third.starts_with('\''));
-    match (first.as_str(), second.as_str()) {
-        ("PREPARE", "TRANSACTION") if named => Err(SqlError::unsupported("PREPARE TRANSACTION")),
-        ("COMMIT" | "ROLLBACK", "PREPARED") if named => Err(SqlError::unsupported(format!("{first} PREPARED"))),
-        _ => Ok(()),
-    }
-}
-
 fn overridden(command: Command, overriding: sequence::Overriding) -> Command {
     let Command::Sql(mut statement) = command else { return command };
     if let ast::Statement::Insert(insert) = Arc::make_mut(&mut statement) {
         overriding.keep(insert);
     }
     Command::Sql(statement)
-}
-
-/// `parsed` is what the parser reads, `sql` what the client wrote: positions are counted in it.
-/// ALTER COLUMN … TYPE … COLLATE "C", which the parser does not know: texts are ordered by their bytes anyway.
-fn without_collation(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let is_word = |token: &TokenWithSpan, value: &str, quoted: bool| {
-        matches!(&token.token, Token::Word(word) if word.quote_style.is_some() == quoted
-            && if quoted { word.value == value } else { word.value.eq_ignore_ascii_case(value) })
-    };
-    let seen: Vec<usize> = (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))).collect();
-    let pairs = seen
-        .windows(2)
-        .filter(|pair| is_word(&tokens[pair[0]], "collate", false) && is_word(&tokens[pair[1]], "C", true));
-    let gone: Vec<usize> = pairs.flatten().copied().collect();
-    tokens.into_iter().enumerate().filter(|(at, _)| !gone.contains(at)).map(|(_, token)| token).collect()
 }
 
 /// Makes `OPERATOR(public.=) ANY` into `= ANY`. Dumps have the first form, which sqlparser does not read.
@@ -242,6 +212,22 @@ fn bare_list_operators(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens.into_iter().enumerate().filter(|(at, _)| !gone.contains(at)).map(|(_, token)| token).collect()
 }
 
+/// Parses tokens. CREATE and ALTER get a second try with plain spellings, if PostgreSQL's grammar takes them.
+fn read(tokens: Vec<TokenWithSpan>, first_word: &str, sql: &str) -> Result<Vec<ast::Statement>, ParserError> {
+    let parse = |tokens| {
+        Parser::new(&PostgreSqlDialect {})
+            .with_recursion_limit(MAX_DEPTH)
+            .with_tokens_with_locations(tokens)
+            .parse_statements()
+    };
+    let again = ["create", "alter"].iter().any(|verb| first_word.eq_ignore_ascii_case(verb)).then(|| tokens.clone());
+    parse(tokens).or_else(|error| match again {
+        Some(tokens) if nesting(sql) <= MAX_DEPTH && pg::parse(sql).is_ok() => parse(respelled::plain(tokens)),
+        _ => Err(error),
+    })
+}
+
+/// `parsed` is what the parser reads, `sql` what the client wrote: positions are counted in it.
 fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
     let tokens = Tokenizer::new(&dialect, parsed).tokenize_with_location();
@@ -263,7 +249,7 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         tokens = partition_columns::typed(on_only(logged(bare_list_operators(tokens))));
     }
     if first_word.eq_ignore_ascii_case("ALTER") {
-        tokens = without_collation(bare_list_operators(tokens));
+        tokens = bare_list_operators(tokens);
     }
     let mut locks = Vec::new();
     if row_lock::may_lock(parsed) {
@@ -272,9 +258,7 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     if let Some(ordered) = sequence::ordered(parsed, &tokens) {
         tokens = ordered;
     }
-    let statements =
-        Parser::new(&dialect).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens).parse_statements();
-    let mut statements = match statements {
+    let mut statements = match read(tokens, &first_word, sql) {
         Ok(statements) => statements.into_iter(),
         Err(error) => return by_grammar(sql, error),
     };
@@ -314,7 +298,13 @@ fn by_grammar(sql: &str, error: ParserError) -> SqlResult<Command> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     match parsed.as_slice() {
         [one] if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Ok(Command::Rows),
-        [one] => Err(SqlError::unsupported(first_words(one.text()))),
+        [one] => Err(match first_words(one.text()) {
+            words if words.ends_with(" TABLE") || words.ends_with(" INDEX") => syntax(error, sql)
+                .position
+                .into_iter()
+                .fold(SqlError::unsupported(format!("this form of {words}")), SqlError::with_position),
+            words => SqlError::unsupported(words),
+        }),
         _ => Err(syntax(error, sql)),
     }
 }

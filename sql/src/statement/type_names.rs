@@ -12,6 +12,7 @@ use crate::{
     catalog::{CatalogSnapshot, database},
     error::{SqlError, SqlResult, SqlState},
     name::folded,
+    query::catalog::oids,
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
 
@@ -55,7 +56,13 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
 
 /// The same for a column. A user's type on the search path comes before a type of that name in any other schema.
 pub fn on_path(data_type: &DataType, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
-    let (found, mut said) = (column_type(data_type)?, data_type.clone());
+    let of_rows = |error: SqlError| match oids::relation(catalog, data_type.to_string().trim_end_matches("[]")) {
+        Ok(_) if error.sqlstate == SqlState::UNDEFINED_OBJECT => {
+            SqlError::unsupported("a column with the row type of a table or a view")
+        }
+        _ => error,
+    };
+    let (found, mut said) = (column_type(data_type).map_err(of_rows)?, data_type.clone());
     let mut element = &mut said;
     while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = element {
         element = inner;
@@ -119,7 +126,7 @@ fn timestamp(precision: Option<u64>, zone: &TimezoneInfo) -> SqlResult<ColumnTyp
         TimezoneInfo::Tz | TimezoneInfo::WithTimeZone => PgType::TimestampTz,
         _ => PgType::Timestamp,
     };
-    let type_mod = precision.filter(|digits| *digits < 6).map_or(NO_TYPE_MOD, |digits| digits as i32);
+    let type_mod = precision.map_or(NO_TYPE_MOD, |digits| digits.min(6) as i32);
     Ok(ColumnType { pg_type, type_mod })
 }
 

@@ -261,6 +261,11 @@ pub const TYPES: [TypeRow; 44] = [
 ];
 
 impl PgType {
+    /// The type below a domain; any other type itself.
+    pub fn below_domains(self) -> PgType {
+        PgType::from_oid(pg::types::below_domains(self.oid(), NO_TYPE_MOD).0).unwrap_or(self)
+    }
+
     /// Its row in `pg_type`.
     pub fn row(self) -> &'static TypeRow {
         match self {

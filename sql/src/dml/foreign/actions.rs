@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv::RowLockMode;
 use pg::WriteKind;
 
-use super::{Gone, Integrity, Pair, Statement, at, converted, name_of, types_of};
+use super::{Gone, Integrity, Pair, Statement, at, castable, name_of, types_of};
 use crate::{
     access::Securable,
     catalog::{ForeignKeyDescriptor, Table, foreign_key::Action},
@@ -40,7 +40,22 @@ impl Integrity<'_> {
     ) -> SqlResult<Vec<Pair>> {
         let target = Target::new(Table::clone(child));
         let deleting = action == Action::Cascade && gone.iter().all(|gone| gone.new.is_none());
-        if self.links.catalog.computes_rows(child.id) && self.is_computed(child, key, deleting)? {
+        let catalog = &self.links.catalog;
+        // An update may move rows between partitions. The first partition has the whole table updated.
+        let (child, key) = match catalog.declared_key(child, key) {
+            (whole, declared) if !deleting && whole.id != child.id => {
+                let first =
+                    catalog.descendants(whole.id).into_iter().find(|member| member.family.partitioned_by.is_none());
+                if first.is_some_and(|first| first.id != child.id) {
+                    return Ok(Vec::new());
+                }
+                (whole, declared)
+            }
+            _ => (child, key),
+        };
+        if child.family.partitioned_by.is_some()
+            || (catalog.computes_rows(child.id) && self.is_computed(child, key, deleting)?)
+        {
             let unsupported = || SqlError::unsupported("an action of a foreign key that fires triggers");
             let statements = self.statements.ok_or_else(unsupported)?;
             statements.lock().extend(self.statements_of(child, key, action, gone)?);
@@ -86,16 +101,19 @@ impl Integrity<'_> {
         action: Action,
         gone: &[Gone],
     ) -> SqlResult<Vec<Statement>> {
-        let parent = self.links.catalog.by_id(key.parent);
-        let parent = parent.ok_or_else(|| SqlError::internal("a foreign key without a parent"))?;
+        let parent = self.parent(key)?;
         let types: Vec<ColumnType> = key.referenced.iter().map(|at| parent.columns[*at].column_type).collect();
         let names: Vec<_> = key.columns.iter().map(|at| quoted(&child.columns[*at].name)).collect();
         let equal = |first: usize, between: &str| {
             let one = |(at, name): (usize, &String)| format!("{name} = ${}", first + at);
             names.iter().enumerate().map(one).collect::<Vec<_>>().join(between)
         };
-        let all = |value: &str| names.iter().map(|name| format!("{name} = {value}")).collect::<Vec<_>>().join(", ");
-        let (table, children) = (format!("ONLY {}.{}", quoted(&child.schema), quoted(&child.name)), equal(1, " AND "));
+        let set = key.set_by(gone.iter().all(|gone| gone.new.is_none()));
+        let all = |value: &str| {
+            Vec::from_iter(set.iter().map(|at| format!("{} = {value}", quoted(&child.columns[*at].name)))).join(", ")
+        };
+        let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
+        let (table, children) = (format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name)), equal(1, " AND "));
         let owner = self.links.catalog.protection(&Securable::table(child)).owner;
         let statement = |gone: &Gone| {
             let text = match (action, &gone.new) {
@@ -124,22 +142,41 @@ impl Integrity<'_> {
         let types = types_of(child, &key.columns);
         let mut fresh = BTreeMap::new();
         for Gone { old, new, .. } in gone {
-            let Some(old) = converted(old, &types, self.settings)? else { continue };
+            let Some(old) = self.of_children(child, key, old)? else { continue };
             let values = match (action, new) {
                 (Action::Cascade, Some(new)) => self.assigned(child, key, new)?,
                 (Action::SetDefault, _) => self.defaults(child, key)?,
                 _ => vec![Datum::Null; types.len()],
             };
-            fresh.insert(name_of(&old, &types), values);
+            let set = key.set_by(new.is_none());
+            let values = values
+                .into_iter()
+                .zip(&old)
+                .zip(&key.columns)
+                .map(|((new, old), at)| if set.contains(at) { new } else { old.clone() });
+            fresh.insert(name_of(&old, &types), values.collect());
         }
         Ok(fresh)
     }
 
-    fn assigned(&self, child: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Vec<Datum>> {
-        let column = |(at, value): (&usize, &Datum)| {
-            cast::cast(value.clone(), child.columns[*at].column_type, false, self.settings)
+    /// For each key that is gone: SET DEFAULT would leave its children with the same key.
+    pub(super) fn kept_by_defaults(&self, child: &Table, key: &ForeignKeyDescriptor, gone: &[Gone]) -> Vec<bool> {
+        let types = types_of(child, &key.columns);
+        // A default that only the row engine computes may be any key.
+        let is_kept = |gone| {
+            self.fresh_values(child, key, Action::SetDefault, std::slice::from_ref(gone))
+                .ok()
+                .is_none_or(|fresh| fresh.iter().any(|(old, new)| *old == name_of(new, &types)))
         };
-        key.columns.iter().zip(values).map(column).collect()
+        gone.iter().map(is_kept).collect()
+    }
+
+    fn assigned(&self, child: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Vec<Datum>> {
+        let column = |((at, value), from): ((&usize, &Datum), _)| {
+            let to = child.columns[*at].column_type;
+            cast::cast(castable(value, from, to.pg_type), to, false, self.settings)
+        };
+        key.columns.iter().zip(values).zip(types_of(self.parent(key)?, &key.referenced)).map(column).collect()
     }
 
     /// 0A000 for a default that is drawn from a sequence.

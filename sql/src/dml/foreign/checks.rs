@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Gone, Integrity, at, converted, name_of, types_of};
+use super::{Gone, Integrity, at, name_of, parent_values, types_of};
 use crate::{
     catalog::{ForeignKeyDescriptor, Table, TableDescriptor, foreign_key::names},
     codec::TableCodec,
@@ -36,6 +36,8 @@ pub(in crate::dml) enum Subject {
     },
     /// A key that the parent had: it has it again, or no child has these values.
     Parent {
+        /// The parent, or its partition that had the key.
+        holder: u32,
         /// Of the referenced columns.
         values: Vec<Datum>,
     },
@@ -49,8 +51,8 @@ pub(in crate::dml) enum Subject {
 }
 
 impl Check {
-    pub(super) fn parent(child: &Table, key: &ForeignKeyDescriptor, values: Vec<Datum>) -> Self {
-        Check { child: child.id, key: key.id, subject: Subject::Parent { values } }
+    pub(super) fn parent(child: &Table, key: &ForeignKeyDescriptor, holder: u32, values: Vec<Datum>) -> Self {
+        Check { child: child.id, key: key.id, subject: Subject::Parent { holder, values } }
     }
 }
 
@@ -58,7 +60,7 @@ impl Check {
 #[derive(Default)]
 struct Questions {
     rows: Vec<(Bytes, Vec<Datum>)>,
-    parents: Vec<Vec<Datum>>,
+    parents: BTreeMap<u32, Vec<Vec<Datum>>>,
     values: Vec<Vec<Datum>>,
     all_values: bool,
 }
@@ -71,7 +73,7 @@ impl Integrity<'_> {
             let about = questions.entry((key, child)).or_default();
             match subject {
                 Subject::Row { row_key, values } => about.rows.push((row_key, values)),
-                Subject::Parent { values } => about.parents.push(values),
+                Subject::Parent { holder, values } => about.parents.entry(holder).or_default().push(values),
                 Subject::Value { values } => about.values.push(values),
                 Subject::AllValues => about.all_values = true,
             }
@@ -88,7 +90,9 @@ impl Integrity<'_> {
             let Some(key) = child.foreign_keys.iter().find(|known| known.id == key) else { continue };
             let Some(parent) = self.links.catalog.by_id(key.parent) else { continue };
             self.check_rows(child, parent, key, rows).await?;
-            self.check_parents(child, parent, key, parents).await?;
+            for (holder, gone) in parents {
+                self.check_parents(child, self.links.catalog.by_id(holder).unwrap_or(parent), key, gone).await?;
+            }
         }
         Ok(())
     }
@@ -105,11 +109,7 @@ impl Integrity<'_> {
         let mut wanted: BTreeMap<Bytes, (Vec<Datum>, Vec<usize>)> = BTreeMap::new();
         let mut failed: Vec<usize> = Vec::new();
         for (place, (_, values)) in rows.iter().enumerate() {
-            if values.iter().any(Datum::is_null) {
-                failed.push(place);
-                continue;
-            }
-            match converted(values, &types, self.settings)? {
+            match parent_values((child, parent), key, values)? {
                 Some(values) => {
                     let asked = wanted.entry(name_of(&values, &types));
                     asked.or_insert_with(|| (values, Vec::new())).1.push(place);
@@ -118,7 +118,7 @@ impl Integrity<'_> {
             }
         }
         let (keys, places): (Vec<Vec<Datum>>, Vec<Vec<usize>>) = wanted.into_values().unzip();
-        let missing = self.missing(parent, key, &keys).await?;
+        let missing = self.missing(key, &keys).await?;
         let missing = places.into_iter().zip(missing).filter(|(_, missing)| *missing);
         failed.extend(missing.flat_map(|(places, _)| places));
         failed.sort_unstable();
@@ -152,10 +152,7 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         gone: Vec<Vec<Datum>>,
     ) -> SqlResult<()> {
-        if gone.is_empty() {
-            return Ok(());
-        }
-        let again = self.present(parent, key, &gone).await?;
+        let again = self.present(parent, &self.links.catalog.key_within(key, parent)?, &gone).await?;
         let gone: Vec<Vec<Datum>> =
             gone.into_iter().zip(again).filter(|(_, again)| !again).map(|(values, _)| values).collect();
         self.refuse_children(child, parent, key, &gone).await
@@ -183,14 +180,14 @@ impl Integrity<'_> {
         match self.a_child(child, key, gone).await? {
             None => Ok(()),
             Some(row) => {
-                let types = types_of(parent, &key.referenced);
-                let values = converted(&at(&row, &key.columns), &types, self.settings)?;
-                // A partition reports the constraint that it has from its table.
-                let catalog = &self.links.catalog;
-                let inherited =
-                    std::iter::successors(Some((child, key)), |(table, key)| catalog.inherited_key(table, key));
-                let (child, key) = inherited.last().unwrap_or((child, key));
-                Err(referenced(child, parent, key, &values.unwrap_or_default()))
+                let values = parent_values((child, self.parent(key)?), key, &at(&row, &key.columns))?;
+                let (child, key) = self.links.catalog.declared_key(child, key);
+                Err(referenced(
+                    child,
+                    parent,
+                    &self.links.catalog.key_within(key, parent)?,
+                    &values.unwrap_or_default(),
+                ))
             }
         }
     }
@@ -225,7 +222,7 @@ pub fn orphan(
 }
 
 /// 23503 for a key that is gone and has children.
-fn referenced(
+pub fn referenced(
     child: &TableDescriptor,
     parent: &TableDescriptor,
     key: &ForeignKeyDescriptor,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv::{OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::KeyRange;
 
-use super::{Integrity, at, converted, name_of, parents::changed, types_of};
+use super::{Integrity, at, name_of, parents::changed, types_of};
 use crate::{
     catalog::{ForeignKeyDescriptor, Table, TableDescriptor},
     codec::{IndexCodec, KeyForm},
@@ -155,7 +155,7 @@ impl Integrity<'_> {
         let types = types_of(&child.table, &key.columns);
         let (mut wanted, mut names) = (Vec::new(), BTreeSet::new());
         for values in gone {
-            if let Some(values) = converted(values, &types, self.settings)?
+            if let Some(values) = self.of_children(&child.table, key, values)?
                 && names.insert(name_of(&values, &types))
             {
                 wanted.push(values);

@@ -16,6 +16,8 @@
 //! A lock may go with its leader, and a child that came meanwhile leaves no trace on its parent's row: so the rows of keys that are
 //! removed are guarded, and their locks looked at once more when the writes stand.
 //!
+//! A partitioned parent is asked in all its partitions at once, and the row is locked where it is found.
+//!
 //! Children are found by an index or primary key whose first columns are the constraint's; without one the whole table is read,
 //! as in PostgreSQL. Checks come after all actions of a statement, where PostgreSQL goes by the age of constraints.
 
@@ -44,8 +46,8 @@ use crate::{
     types::{ColumnType, Datum, FormatSettings, PgType},
 };
 
-pub use checks::orphan;
 pub(super) use checks::{Check, Subject};
+pub use checks::{orphan, referenced};
 pub use deferred::{Deferred, Place};
 pub use parents::Parents;
 
@@ -59,20 +61,25 @@ pub struct Pair {
     pub old: Option<Vec<Datum>>,
     /// After.
     pub new: Option<Vec<Datum>>,
+    /// The row is in another partition now. For a foreign key on this partition alone, the row is deleted.
+    pub moved: bool,
 }
 
 impl Pair {
     /// Of new rows.
     pub fn inserted(rows: &[Vec<Datum>]) -> Vec<Pair> {
-        rows.iter().map(|row| Pair { old: None, new: Some(row.clone()) }).collect()
+        rows.iter().map(|row| Pair { moved: false, old: None, new: Some(row.clone()) }).collect()
     }
     /// Of changed rows, which were kept as they were.
     pub fn updated(changes: &[Change]) -> Vec<Pair> {
-        changes.iter().map(|change| Pair { old: Some(change.old.clone()), new: Some(change.row.clone()) }).collect()
+        changes
+            .iter()
+            .map(|change| Pair { moved: false, old: Some(change.old.clone()), new: Some(change.row.clone()) })
+            .collect()
     }
     /// Of rows that went.
     pub fn deleted(gone: &[Change]) -> Vec<Pair> {
-        gone.iter().map(|change| Pair { old: Some(change.row.clone()), new: None }).collect()
+        gone.iter().map(|change| Pair { moved: false, old: Some(change.row.clone()), new: None }).collect()
     }
 }
 
@@ -162,17 +169,17 @@ impl Integrity<'_> {
             }
             new_children(&table, &pairs, &mut checks)?;
             for (child, key) in self.referring(&table) {
-                let gone = gone_keys(&table, &key, &pairs)?;
+                let gone = gone_keys(&table, &self.links.catalog.key_within(&key, &table)?, &pairs)?;
                 self.guard(&table, &gone)?;
                 for (action, gone) in by_action(&key, gone) {
-                    let parents = gone.iter().map(|gone| Check::parent(&child, &key, gone.old.clone()));
+                    let parents = gone.iter().map(|gone| Check::parent(&child, &key, table.id, gone.old.clone()));
                     match action {
                         Action::NoAction => checks.extend(parents),
                         Action::Restrict => self.restrict(&table, &child, &key, &gone).await?,
                         _ => {
                             if action == Action::SetDefault {
-                                // The default may be the key that is gone.
-                                checks.extend(parents);
+                                let kept = self.kept_by_defaults(&child, &key, &gone);
+                                checks.extend(parents.zip(kept).filter(|(_, kept)| *kept).map(|(check, _)| check));
                             }
                             let changed = self.carry_out(&child, &key, action, &gone).await?;
                             if !changed.is_empty() {
@@ -196,7 +203,11 @@ impl Integrity<'_> {
         if !later.bulk {
             unique::new_values(table, &pairs, &mut checks)?;
         }
-        let own = |check: &Check| table.foreign_keys.iter().any(|key| key.id == check.key && key.parent == table.id);
+        let own = |check: &Check| {
+            table.foreign_keys.iter().any(|key| {
+                key.id == check.key && self.links.catalog.upwards(table.id).any(|above| above.id == key.parent)
+            })
+        };
         let (own, others): (Vec<Check>, Vec<Check>) = checks.into_iter().partition(own);
         later.checks.extend(own);
         if later.checks.len() > MAX_ROWS {
@@ -232,15 +243,24 @@ impl Integrity<'_> {
 
     /// The constraints that reference a table.
     fn referring(&self, table: &Table) -> Vec<(Table, ForeignKeyDescriptor)> {
-        let children = table.family.referrers.iter().filter_map(|id| self.links.catalog.by_id(*id));
         // The partitions of a table have its constraints, and its rows.
-        children
-            .filter(|child| child.family.partitioned_by.is_none())
-            .flat_map(|child| {
-                let keys = child.foreign_keys.iter().filter(|key| key.parent == table.id);
-                keys.map(|key| (Arc::clone(child), key.clone()))
-            })
-            .collect()
+        let keys =
+            self.links.catalog.keys_on(table).into_iter().filter(|(child, _)| child.family.partitioned_by.is_none());
+        keys.map(|(child, key)| (Arc::clone(child), key.clone())).collect()
+    }
+
+    fn parent(&self, key: &ForeignKeyDescriptor) -> SqlResult<&Table> {
+        self.links.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
+    }
+
+    /// The values that the children of a key have; `None` when it can have no children.
+    fn of_children(
+        &self,
+        child: &Table,
+        key: &ForeignKeyDescriptor,
+        values: &[Datum],
+    ) -> SqlResult<Option<Vec<Datum>>> {
+        converted(values, &types_of(self.parent(key)?, &key.referenced), &types_of(child, &key.columns))
     }
 }
 
@@ -277,11 +297,15 @@ pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Dat
 }
 
 /// The values that a parent has to have; `None` when it cannot.
-pub fn parent_values(parent: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
+pub fn parent_values(
+    (child, parent): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    values: &[Datum],
+) -> SqlResult<Option<Vec<Datum>>> {
     if values.iter().any(Datum::is_null) {
         return Ok(None);
     }
-    converted(values, &types_of(parent, &key.referenced), &FormatSettings::default())
+    converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
 /// The keys that a constraint may reference and that rows had and have no more.
@@ -297,7 +321,8 @@ fn gone_keys(table: &Table, key: &ForeignKeyDescriptor, pairs: &[Pair]) -> SqlRe
             continue;
         }
         let name = name_of(&old, &types);
-        let new = pair.new.as_ref().map(|row| at(row, &key.referenced));
+        let new =
+            pair.new.as_ref().filter(|_| !(pair.moved && key.parent == table.id)).map(|row| at(row, &key.referenced));
         // CASCADE also hands on an equal value that is written differently, such as citext in another case.
         let differs = |pair: (&Datum, &Datum)| matches!(pair, (Datum::Other(old), Datum::Other(new)) if old != new);
         let is_respelled = |new: &[Datum]| key.on_update == Action::Cascade && old.iter().zip(new).any(differs);
@@ -336,14 +361,31 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
 }
 
 /// Values as values of other types; `None` when those have no equal ones.
-fn converted(values: &[Datum], to: &[PgType], settings: &FormatSettings) -> SqlResult<Option<Vec<Datum>>> {
-    let mut out = Vec::with_capacity(values.len());
-    for (value, to) in values.iter().zip(to) {
-        match cast::cast(value.clone(), to.plain(), true, settings) {
-            Ok(value) => out.push(value),
-            Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => return Ok(None),
-            Err(error) => return Err(error),
+fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
+    let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
+        let value = castable(value, *from, *to);
+        // `character` would take such a text for equal to one that its own type tells apart.
+        let is_padded = matches!(&value, Datum::Text(text) if text.as_str().ends_with(' '));
+        match cast::cast(value, to.plain(), true, &FormatSettings::default()) {
+            Ok(_) if is_padded && from != to && to.below_domains() == PgType::Bpchar => Ok(None),
+            Ok(value) => Ok(Some(value)),
+            Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
+            Err(error) => Err(error),
         }
+    };
+    values.iter().zip(from.iter().zip(to)).map(one).collect()
+}
+
+/// A value in a form that a cast to another type keeps exactly, or refuses.
+fn castable(value: &Datum, from: PgType, to: PgType) -> Datum {
+    if from == to || value.is_null() || (from.is_integer() && to.is_integer()) {
+        return value.clone();
     }
-    Ok(Some(out))
+    let mut shown = String::new();
+    crate::types::text::format(value, from.plain(), &FormatSettings::default(), &mut shown);
+    Datum::text(match from.below_domains() {
+        PgType::Bpchar => shown.trim_end_matches(' '),
+        PgType::Numeric if shown.contains('.') => shown.trim_end_matches('0').trim_end_matches('.'),
+        _ => &shown,
+    })
 }

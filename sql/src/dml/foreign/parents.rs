@@ -1,6 +1,7 @@
 //! Parents: whether they are there, and that they stay.
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{Integrity, at, name_of, types_of};
@@ -39,8 +40,15 @@ impl Parents {
         Ok(Parents { form, index, order })
     }
 
+    /// Which of these keys the parent has, as `txn` sees it.
+    pub async fn present(&self, txn: &Txn, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+        let keys = keys.iter().map(|values| self.key_of(values)).collect::<SqlResult<Vec<_>>>()?;
+        let mut found = txn.get_many(&Vec::from_iter(keys.iter().flatten().cloned())).await?.into_iter();
+        Ok(keys.iter().map(|key| key.is_some() && found.next().flatten().is_some()).collect())
+    }
+
     /// The key with these values of the referenced columns; `None` for one that is too long to exist.
-    pub fn key_of(&self, values: &[Datum]) -> SqlResult<Option<Bytes>> {
+    fn key_of(&self, values: &[Datum]) -> SqlResult<Option<Bytes>> {
         let ordered: Vec<Datum> = self.order.iter().map(|place| values[*place].clone()).collect();
         match self.form.key_of(&ordered) {
             Ok(key) => Ok(Some(key)),
@@ -53,7 +61,25 @@ impl Parents {
 impl Integrity<'_> {
     /// Which of these keys no row of the parent has. The rows of the others are locked: they keep their keys until this
     /// transaction ends.
-    pub(super) async fn missing(
+    pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+        let holders = self.links.catalog.holders(key)?;
+        if let [(only, key)] = &holders[..] {
+            return self.missing_in(only, key, keys).await;
+        }
+        let present =
+            try_join_all(Vec::from_iter(holders.iter().map(|(holder, key)| self.present(holder, key, keys)))).await?;
+        let mut missing = vec![true; keys.len()];
+        for ((holder, key), present) in holders.iter().zip(present) {
+            let places = Vec::from_iter((0..keys.len()).filter(|place| present[*place]));
+            let gone =
+                self.missing_in(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone()))).await?;
+            places.into_iter().zip(gone).for_each(|(place, gone)| missing[place] = gone);
+        }
+        Ok(missing)
+    }
+
+    /// The same for one table with rows.
+    async fn missing_in(
         &self,
         parent: &Table,
         key: &ForeignKeyDescriptor,
@@ -99,12 +125,7 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        let parents = Parents::new(parent, key)?;
-        let keys = keys.iter().map(|values| Ok(parents.key_of(values)?.unwrap_or_default()));
-        let keys = keys.collect::<SqlResult<Vec<Bytes>>>()?;
-        let reader = self.reader.at_fresh_snapshot();
-        let found = reader.txn(parent.storage_id).get_many(&keys).await?;
-        Ok(found.iter().map(Option::is_some).collect())
+        Parents::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
     }
 
     fn key_share(&self, on_locked: OnLocked) -> RowLock {

@@ -1,6 +1,6 @@
 //! System tables whose rows the crate `pg` knows, and those of things that FlareDB does not have.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Value};
 
@@ -11,7 +11,7 @@ use super::{
 use crate::{
     catalog::{CatalogSnapshot, Object},
     error::SqlResult,
-    row_engine::names,
+    row_engine::names::{self, Group},
 };
 
 /// Those with PostgreSQL's own rows, and rows of objects that users have made.
@@ -88,9 +88,7 @@ pub fn build(snapshot: &CatalogSnapshot, name: &str) -> Option<SystemTable> {
         "pg_rewrite" => Some(rules(snapshot)),
         _ if KNOWN.contains(&name) => {
             let mut table = SystemTable::of(PG_CATALOG, name);
-            let names = if name == "pg_type" { names::of_rows(snapshot) } else { names::all("", snapshot) };
-            let rows = names.and_then(|names| rows(&Arc::new(names), &table, name));
-            match rows {
+            match all_rows(snapshot, &table, name) {
                 Ok(rows) => table.extend(rows),
                 Err(error) => {
                     tracing::error!(table = name, %error, "the rows of a system table could not be made");
@@ -103,9 +101,47 @@ pub fn build(snapshot: &CatalogSnapshot, name: &str) -> Option<SystemTable> {
     }
 }
 
-/// The rows that the crate `pg` has for one of PostgreSQL's own tables.
-pub fn rows(names: &Arc<pg::Names>, table: &SystemTable, name: &str) -> SqlResult<Vec<Vec<Value>>> {
-    let mut rows = pg::system_rows::of(names, name, table.columns())?.unwrap_or_default();
+/// The kinds of objects that extensions are made of.
+pub const ROUTINES_AND_TYPES: [ObjectKind; 4] =
+    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
+
+fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    let (mut groups, kinds) = match name {
+        "pg_trigger" => (Vec::new(), &[ObjectKind::Trigger][..]),
+        "pg_type" => {
+            let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
+            (names::groups(tables.into_iter(), snapshot)?, &[ObjectKind::Type, ObjectKind::View][..])
+        }
+        "pg_am" | "pg_language" | "pg_conversion" | "pg_shdescription" => (Vec::new(), &[][..]),
+        _ => (Vec::new(), &ROUTINES_AND_TYPES[..]),
+    };
+    for kind in kinds {
+        groups.extend(names::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
+    }
+    let mut rows = own_rows(table, name)?;
+    rows.extend(rows_of(&groups, table, name)?);
+    Ok(rows)
+}
+
+/// The rows that every database has in one of PostgreSQL's own tables.
+pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    read(&Arc::new(pg::Names::new()), table, name, false)
+}
+
+/// The rows about the members of groups, by the oids in their first column.
+pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    let (mut all, oid) = (Vec::new(), |row: &Vec<Value>| row[0].as_oid().unwrap_or_default());
+    for Group { ids, kept } in groups {
+        let is_member = |oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid)).is_some_and(|id| ids.contains(&id));
+        let rows = kept.rows(name, || read(&kept.names, table, name, true))?;
+        all.extend(rows.iter().filter(|row| is_member(oid(row))).cloned());
+    }
+    all.sort_by_key(oid);
+    Ok(all)
+}
+
+fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+    let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
     // Expressions stand there as `pg_get_expr` shows them.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {

@@ -9,7 +9,7 @@ use super::{
     table::{SystemTable, int2, int4, oid, text, truth},
 };
 use crate::{
-    catalog::{CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor},
+    catalog::{CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, annotation::Topic},
     name::quoted,
     row_engine::names,
     types::PgType,
@@ -34,8 +34,7 @@ pub fn collation_of(pg_type: PgType) -> u32 {
     }
 }
 
-/// `parents`: how many tables the column is inherited from.
-fn push_attribute(rows: &mut SystemTable, relation: u32, (number, parents): (u32, usize), column: &ColumnDescriptor) {
+fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
     let row = column.column_type.pg_type.row();
     let known = pg::types::row(row.oid);
     let letter = |of: fn(&pg::types::TypeRow) -> u8| text(known.map_or('i', |known| char::from(of(known))).to_string());
@@ -59,8 +58,8 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, (number, parents): (u32
         ("attidentity", text(identity(column))),
         ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
         ("attisdropped", truth(false)),
-        ("attislocal", truth(parents == 0)),
-        ("attinhcount", int4(parents as i32)),
+        ("attislocal", truth(true)),
+        ("attinhcount", int4(0)),
         ("attcollation", oid(collation_of(row.pg_type))),
     ]);
 }
@@ -108,16 +107,22 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
         for (number, (name, oid)) in (1..).zip(&relation.columns) {
             let column_type = PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain();
             let column = ColumnDescriptor::new(number, (*name).to_owned(), column_type);
-            push_attribute(&mut rows, relation.oid, (number, 0), &column);
+            push_attribute(&mut rows, relation.oid, number, &column);
         }
     }
     rows.into_rows()
 });
 
-/// How many parents of a table have a column of this name.
-fn inherited(snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) -> usize {
-    let parents = table.family.parents.iter().filter_map(|id| snapshot.by_id(*id));
-    parents.filter(|parent| parent.visible().any(|(_, known)| known.name == column.name)).count()
+fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
+    push_attribute(rows, oids::of(table.id), column.id, column);
+    let parents = snapshot.parents_with_column(table, &column.name);
+    let is_local = parents == 0 || table.annotation(Topic::LocalColumn, column.id).is_some();
+    rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
+    for (topic, name) in
+        [(Topic::Statistics, "attstattarget"), (Topic::Storage, "attstorage"), (Topic::Collation, "attcollation")]
+    {
+        table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
+    }
 }
 
 fn pg_attribute(snapshot: &CatalogSnapshot) -> SystemTable {
@@ -126,25 +131,25 @@ fn pg_attribute(snapshot: &CatalogSnapshot) -> SystemTable {
         let mut next = 1;
         for (_, column) in table.visible() {
             (next..column.id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
-            push_attribute(&mut rows, oids::of(table.id), (column.id, inherited(snapshot, table, column)), column);
+            push_column(&mut rows, snapshot, table, column);
             next = column.id + 1;
         }
         if table.primary_key.is_some() {
             for (number, column) in key_columns(table) {
-                push_attribute(&mut rows, oids::primary_index(table), (number, 0), column);
+                push_attribute(&mut rows, oids::primary_index(table), number, column);
             }
         }
         for index in &table.indexes {
             for (number, at) in (1..).zip(index.positions()) {
-                push_attribute(&mut rows, oids::of(index.id), (number, 0), &table.columns[at]);
+                push_attribute(&mut rows, oids::of(index.id), number, &table.columns[at]);
             }
         }
     }
     for view in made::views(snapshot) {
         let relation = oids::view(view.object.id);
-        view.columns.iter().for_each(|column| push_attribute(&mut rows, relation, (column.id, 0), column));
+        view.columns.iter().for_each(|column| push_attribute(&mut rows, relation, column.id, column));
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_attribute", "attrelid"));
+    rows.extend(made::of_types(snapshot, &rows, "pg_attribute"));
     rows.extend(SYSTEM.clone());
     rows
 }
@@ -161,7 +166,12 @@ fn pg_attrdef(snapshot: &CatalogSnapshot) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");
     for table in snapshot.tables() {
         let said = |column: &ColumnDescriptor| column.default.clone().or_else(|| column.generated.clone());
-        let shown = match table.visible().filter_map(|(_, column)| said(column)).all(|said| is_shown_so(&said)) {
+        let shown = match table
+            .visible()
+            .filter(|(_, column)| column.sequence.is_none())
+            .filter_map(|(_, column)| said(column))
+            .all(|said| is_shown_so(&said))
+        {
             true => Vec::new(),
             false => shown_defaults(snapshot, table),
         };
@@ -170,7 +180,7 @@ fn pg_attrdef(snapshot: &CatalogSnapshot) -> SystemTable {
             let shown = shown.iter().find(|(known, _)| *known == place);
             let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
             let default = match (sequence, shown) {
-                (Some(sequence), _) if said.starts_with("nextval(") => {
+                (Some(sequence), _) => {
                     let (schema, name) = (quoted(&sequence.schema), quoted(&sequence.name));
                     format!("nextval('{schema}.{name}'::regclass)")
                 }
@@ -188,11 +198,10 @@ fn pg_attrdef(snapshot: &CatalogSnapshot) -> SystemTable {
     rows
 }
 
-/// PostgreSQL shows the expression as it was said: a number, a sequence's next value, a function without arguments.
+/// PostgreSQL shows the expression as it was said: a number, a function without arguments.
 fn is_shown_so(said: &str) -> bool {
     let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     said.bytes().all(|byte| byte.is_ascii_digit())
-        || said.starts_with("nextval(")
         || said.strip_suffix("()").is_some_and(is_word)
         || matches!(said, "true" | "false")
 }

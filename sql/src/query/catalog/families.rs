@@ -66,6 +66,10 @@ pub fn parts(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<Part> {
             push(oids::unique_constraint(index), oids::unique_constraint(above), true);
         }
     }
+    for above in &parent.special_indexes {
+        let own = table.special_indexes.iter().find(|own| own.is_like(above));
+        own.into_iter().for_each(|own| push(oids::of(own.id), oids::of(above.id), false));
+    }
     parts
 }
 

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     catalog::{
-        CatalogSnapshot, Sequence, TableDescriptor,
+        CatalogSnapshot, Object, Sequence, TableDescriptor,
+        annotation::Topic,
         descriptor::{IndexColumn, IndexDescriptor, SpecialIndex},
         sequence::Owner,
     },
@@ -102,7 +103,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Ok(Datum::Oid(own.map_or(0, oids::temporary)))
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_relation_filenode", |_, a| Ok(a[0].clone())),
+    ("pg_relation_filenode", |names, a| {
+        Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
+    }),
     ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
     ("pg_relation_is_updatable", |names, a| {
         Ok(Datum::Int4(if names.table_of(&a[0]).is_some() { ALL_CHANGES } else { 0 }))
@@ -182,10 +185,33 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
     if what == Shown::View && object.is_none() {
         return Ok(pg::Names::query_of_system_view(oid)?.map_or(Datum::Null, Datum::text));
     }
-    let names = object.map_or_else(|| Ok(pg::Names::new()), |object| names::about(object.id, snapshot))?;
+    let names = object.map_or_else(|| Ok(Arc::new(pg::Names::new())), |object| names::about(object.id, snapshot))?;
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
-    Ok(names.shown(what, oid, (&schemas, pretty))?.map_or(Datum::Null, Datum::text))
+    match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
+        (Err(error), Some(rule)) if what == Shown::Rule && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
+            rule_as_said(snapshot, rule).map(Datum::text)
+        }
+        (shown, _) => Ok(shown?.map_or(Datum::Null, Datum::text)),
+    }
+}
+
+/// The statements of a rule, with the schemas that the search path lacks.
+fn rule_as_said(snapshot: &CatalogSnapshot, rule: &Object) -> SqlResult<String> {
+    let tables = rule
+        .tables
+        .iter()
+        .filter_map(|id| snapshot.by_id(*id))
+        .map(|table| (ObjectKind::View, &*table.schema, &*table.name));
+    let objects =
+        rule.objects.iter().filter_map(|id| snapshot.object(*id)).map(|part| (part.kind, &*part.schema, &*part.name));
+    let hidden =
+        tables.chain(objects).filter(|(_, schema, _)| snapshot.searched().schemas().all(|known| known != *schema));
+    let said = rule.statements.iter().filter(|text| !pg::definitions::is_comment(text));
+    Ok(pg::definitions::with_schemas(
+        &Vec::from_iter(said.map(|text| format!("{text};"))).join("\n"),
+        &Vec::from_iter(hidden),
+    )?)
 }
 
 /// The id of the table, index, sequence or constraint with that oid.
@@ -205,12 +231,12 @@ impl Names {
             Some(_) => return Datum::Null,
         };
         let object = number(oid);
-        let is_it = |said: &Description| {
-            Some(said.object) == object
+        let is_it = |Description { subject: said, .. }: &Description| {
+            Some(said.oid) == object
                 && i64::from(said.column) == column
                 && class.is_none_or(|class| class == said.class)
         };
-        let said = made::descriptions(&self.0).into_iter().find(is_it).map(|said| said.text);
+        let said = made::descriptions(&self.0, object).into_iter().find(is_it).map(|said| said.text);
         let said = said.or_else(|| made::builtin_description(object?, class, column));
         said.map_or(Datum::Null, Datum::text)
     }
@@ -239,7 +265,7 @@ impl Names {
         let expression = if is_true(pretty) { short } else { plain };
         const BEGIN: &str = "nextval('";
         let named = expression.strip_prefix(BEGIN).and_then(|rest| {
-            let parts = oids::split_name(rest.split('\'').next()?);
+            let parts = oids::split_name(rest.strip_suffix("'::regclass)")?);
             let [schema, name] = parts.as_slice() else { return None };
             self.finds(schema).then(|| format!("{BEGIN}{}'::regclass)", quoted(name)))
         });
@@ -250,9 +276,14 @@ impl Names {
         self.0.by_id(id_of(datum)?)
     }
 
+    /// The table that the oid of a table, an index or a constraint belongs to.
+    fn holder(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
+        self.0.table_with(number(datum)?)
+    }
+
     fn key_of(&self, datum: &Datum, id_of: fn(&TableDescriptor) -> u32) -> Option<&Arc<TableDescriptor>> {
         let id = number(datum)?;
-        self.0.tables().find(|table| table.primary_key.is_some() && id_of(table) == id)
+        self.0.table_with(id).filter(|table| table.primary_key.is_some() && id_of(table) == id)
     }
 
     /// A function, type or operator class is found without its schema: PostgreSQL's always is.
@@ -263,11 +294,7 @@ impl Names {
 
     /// The relation is found without its schema.
     fn is_visible(&self, datum: &Datum) -> bool {
-        let relation = self.table_of(datum).or_else(|| self.key_of(datum, oids::primary_index));
-        let relation = relation.or_else(|| self.index_of(datum).map(|(table, _)| table));
-        let has_special =
-            |table: &&Arc<TableDescriptor>| table.special_indexes.iter().any(|index| Some(index.id) == id_of(datum));
-        let relation = relation.or_else(|| self.0.tables().find(has_special));
+        let relation = self.holder(datum);
         let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
         let schema = match (relation, self.sequence_of(datum), view) {
             (Some(table), ..) => &table.schema,
@@ -295,14 +322,16 @@ impl Names {
 
     fn index_of(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
         let id = id_of(datum)?;
-        self.0.tables().find_map(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
+        self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
     /// Keys and definition of an index over expressions or of some rows.
     fn special_index(&self, datum: &Datum) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
-        let mut special =
-            self.0.tables().flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
+        let mut special = self
+            .holder(datum)
+            .into_iter()
+            .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
         let (table, index) = special.find(|(_, index)| index.id == id)?;
         let shown = special_definition(&self.0, table, index);
         Some((shown.columns, shown.definition))
@@ -317,9 +346,8 @@ impl Names {
             return Datum::text(primary_key_definition(table));
         }
         let check = self
-            .0
-            .tables()
-            .find_map(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
+            .holder(datum)
+            .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
         if let Some((table, check)) = check {
             let schemas = self.schemas();
             let names = names::of_table(table, &self.0);
@@ -336,7 +364,7 @@ impl Names {
         if let Some(definition) = self.foreign_key_definition(datum) {
             return definition;
         }
-        let unique = self.0.tables().find_map(|table| {
+        let unique = self.holder(datum).and_then(|table| {
             let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == number(datum);
             table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
         });
@@ -348,7 +376,7 @@ impl Names {
         let found = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
         };
-        let (child, key) = self.0.tables().find_map(found)?;
+        let (child, key) = self.holder(datum).and_then(found)?;
         let parent = self.0.by_id(key.parent)?;
         Some(Datum::text(key.definition(&child, parent, !self.finds(&parent.schema))))
     }
@@ -434,23 +462,32 @@ pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, i
     })
 }
 
+/// What stands behind the key of an index.
+pub fn order_words(descending: bool, nulls_first: bool) -> &'static str {
+    match (descending, nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    }
+}
+
 /// The CREATE INDEX that makes an index.
 pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
+    let mut classes = table.annotations(Topic::OperatorClasses, index.id);
     let column = |column: &IndexColumn| {
-        let name = quoted(&table.columns[column.at].name);
-        let suffix = match (column.descending, column.nulls_first) {
-            (false, false) => "",
-            (false, true) => " NULLS FIRST",
-            (true, true) => " DESC",
-            (true, false) => " DESC NULLS LAST",
-        };
-        format!("{name}{suffix}")
+        let name = format!("{} {}", quoted(&table.columns[column.at].name), classes.next().unwrap_or_default());
+        format!("{}{}", name.trim_end(), order_words(column.descending, column.nulls_first))
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
+    let parameters = table.annotations(Topic::Parameters, index.id).filter_map(|said| said.split_once('='));
+    let parameters =
+        Vec::from_iter(parameters.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
+    let parameters = if parameters.is_empty() { String::new() } else { format!(" WITH ({})", parameters.join(", ")) };
     let included: Vec<_> = index.included.iter().map(|at| quoted(&table.columns[*at].name)).collect();
     let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
-    definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}"))
+    definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
 }
 
 fn definition(table: &TableDescriptor, unique: bool, name: &str, columns: &[String], end: &str) -> String {

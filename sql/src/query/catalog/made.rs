@@ -1,6 +1,6 @@
 //! What the crate `pg` knows of objects that users have made: columns of views, and comments.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use pg::{ObjectKind, Value};
 
@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     catalog::{CatalogSnapshot, ColumnDescriptor, Object},
-    ddl::extension,
-    row_engine::names,
+    ddl::{comment, extension},
+    row_engine::names::{self, Group},
     types::{ColumnType, PgType},
 };
 
@@ -26,14 +26,28 @@ pub const PG_EXTENSION: u32 = 3079;
 const PG_LANGUAGE: u32 = 2612;
 const PG_PROC: u32 = 1255;
 
+/// What a comment is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// The oid of the object's system table.
+    pub class: u32,
+    /// The object's oid.
+    pub oid: u32,
+    /// `attnum` of a column, 0 for the object itself.
+    pub column: u32,
+}
+
+impl Subject {
+    /// A whole relation.
+    pub fn relation(oid: u32) -> Self {
+        Subject { class: oids::PG_CLASS, oid, column: 0 }
+    }
+}
+
 /// A row of pg_description.
 pub struct Description {
-    /// The object's oid.
-    pub object: u32,
-    /// The oid of its system table.
-    pub class: u32,
-    /// `attnum` of a column, 0 for the object itself.
-    pub column: i32,
+    /// What it is about.
+    pub subject: Subject,
     /// What is said.
     pub text: String,
 }
@@ -41,7 +55,7 @@ pub struct Description {
 /// What is said of PostgreSQL's own functions, types and so on: rows of pg_description.
 pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_description");
-    let rows = builtin::rows(&Arc::new(pg::Names::new()), &table, "pg_description").unwrap_or_default();
+    let rows = builtin::own_rows(&table, "pg_description").unwrap_or_default();
     // Those of schemas are among ours, and so is PL/pgSQL's.
     let is_ours = |row: &Vec<Value>| match row[1] {
         Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::fifteen::later_function(oid)),
@@ -74,60 +88,72 @@ pub struct View<'a> {
     pub options: Vec<String>,
 }
 
+/// The groups of some objects. None after an error, which is logged.
+fn groups<'a>(snapshot: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) -> Vec<Group> {
+    let groups = names::groups(objects.map(|object| object.id), snapshot);
+    groups.inspect_err(|error| tracing::error!(%error, "the objects could not be made")).unwrap_or_default()
+}
+
+/// What `read` finds about each object of these kinds.
+fn each<'a, T>(
+    snapshot: &'a CatalogSnapshot,
+    kinds: &[ObjectKind],
+    read: impl Fn(&pg::Names, &'a Object) -> T,
+) -> Vec<T> {
+    let mut found = Vec::new();
+    for group in kinds.iter().flat_map(|kind| groups(snapshot, snapshot.of_kind(*kind))) {
+        found.extend(
+            group.ids.iter().filter_map(|id| snapshot.object(*id)).map(|object| read(&group.kept.names, object)),
+        );
+    }
+    found
+}
+
 /// Every view.
 pub fn views(snapshot: &CatalogSnapshot) -> Vec<View<'_>> {
-    let views: Vec<&Object> = snapshot.of_kind(ObjectKind::View).collect();
-    if views.is_empty() {
-        return Vec::new();
-    }
-    let Some(names) = all(snapshot) else { return Vec::new() };
     let column = |(number, (name, oid, type_mod)): (u32, (String, u32, i32))| {
         let pg_type = PgType::from_oid(oid).unwrap_or(PgType::Unknown);
         ColumnDescriptor::new(number, name, ColumnType { pg_type, type_mod })
     };
-    let view = |object: &'_ Object| {
-        let columns = (1..).zip(names.columns_of_view(object.id)).map(column).collect();
-        (columns, names.options_of_view(object.id))
-    };
-    let made = views.into_iter().map(|object| (object, view(object)));
-    made.map(|(object, (columns, options))| View { object, columns, options }).collect()
+    each(snapshot, &[ObjectKind::View], |names, object| View {
+        object,
+        columns: (1..).zip(names.columns_of_view(object.id)).map(column).collect(),
+        options: names.options_of_view(object.id),
+    })
 }
 
 /// Every view's id, with the relations whose columns its query names: their oids, and `attnum`.
 pub fn read_by_views(snapshot: &CatalogSnapshot) -> Vec<(u32, Vec<(u32, u32)>)> {
-    let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
-    let views: Vec<&Object> = snapshot.objects().filter(has_query).collect();
-    let Some(names) = Some(()).filter(|()| !views.is_empty()).and_then(|()| all(snapshot)) else { return Vec::new() };
-    let read = |view: &&Object| {
-        let columns = names.read_by_view(view.id).into_iter();
-        (
-            view.id,
-            columns.map(|(relation, place)| (relation, column_number(snapshot, relation, place) as u32)).collect(),
-        )
-    };
-    views.iter().map(read).collect()
+    let numbered = |(relation, place)| (relation, column_number(snapshot, relation, place) as u32);
+    each(snapshot, &[ObjectKind::View, ObjectKind::Query], |names, view| {
+        (view.id, names.read_by_view(view.id).into_iter().map(numbered).collect())
+    })
 }
 
 /// What functions, types and operator classes need of each other, and what extensions have made.
 pub fn dependencies(snapshot: &CatalogSnapshot) -> Vec<pg::definitions::Dependency> {
-    let plain = |kind| matches!(kind, ObjectKind::Function | ObjectKind::Type | ObjectKind::OperatorClass);
-    let any = snapshot.objects().any(|object| plain(object.kind) || object.extension.is_some());
-    let Some(names) = Some(()).filter(|()| any).and_then(|()| all(snapshot)) else { return Vec::new() };
-    let mut all = names.dependencies();
-    for member in snapshot.objects() {
-        let Some(extension) = member.extension else { continue };
-        let needed = (PG_EXTENSION, oids::view(extension));
-        let row = |object| pg::definitions::Dependency { object, needed, kind: 'e' };
-        all.extend(names.places(member.id).into_iter().map(row));
-    }
-    all
+    let of_object = |names: &pg::Names, object: &Object| {
+        let mut all = names.dependencies();
+        all.retain(|row| pg::oids::object_of(row.object.1) == Some(object.id));
+        if let Some(extension) = object.extension {
+            let row = |object| pg::definitions::Dependency {
+                object,
+                needed: (PG_EXTENSION, oids::view(extension)),
+                kind: 'e',
+            };
+            all.extend(names.places(object.id).into_iter().map(row));
+        }
+        all
+    };
+    each(snapshot, &builtin::ROUTINES_AND_TYPES, of_object).concat()
 }
 
 /// Rules that change statements which write rows.
-pub fn rules(snapshot: &CatalogSnapshot) -> Vec<pg::definitions::Rule> {
-    let has_rules = snapshot.objects().any(|object| object.kind == ObjectKind::Rule);
-    let names = Some(()).filter(|()| has_rules).and_then(|()| all(snapshot));
-    names.map(|names| names.rules()).unwrap_or_default()
+pub fn rules(snapshot: &CatalogSnapshot) -> impl Iterator<Item = pg::definitions::Rule> {
+    let own = |names: &pg::Names, object: &Object| {
+        names.rules().into_iter().find(|rule| pg::oids::object_of(rule.oid) == Some(object.id))
+    };
+    each(snapshot, &[ObjectKind::Rule], own).into_iter().flatten()
 }
 
 /// `attnum` of the column with this place among the visible ones: it counts those that have gone.
@@ -137,58 +163,52 @@ fn column_number(snapshot: &CatalogSnapshot, relation: u32, place: i32) -> i32 {
     at.and_then(|at| Some(table?.visible().nth(at)?.1.id as i32)).unwrap_or(place)
 }
 
-/// All comments.
-pub fn descriptions(snapshot: &CatalogSnapshot) -> Vec<Description> {
-    let known = |object, class, text: &str| Description { object, class, column: 0, text: text.to_owned() };
-    let public = known(oids::PUBLIC_NAMESPACE, PG_NAMESPACE_OID, PUBLIC_COMMENT);
-    let others = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
-    let others = others.map(|(object, class)| known(object, class, "PL/pgSQL procedural language"));
-    let of_extension =
-        |object: &Object| known(oids::view(object.id), PG_EXTENSION, object.others.first().map_or("", String::as_str));
-    let installed: Vec<Description> =
-        extension::installed(snapshot).map(of_extension).filter(|said| !said.text.is_empty()).collect();
-    let of_policies = privileges::policies(snapshot)
-        .filter_map(|(_, policy)| Some(known(oids::of(policy.id), privileges::PG_POLICY, policy.comment.as_ref()?)));
-    let others = others.into_iter().chain(installed).chain(of_policies);
-    let says = |object: &Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
-    if !snapshot.objects().any(says) {
-        return std::iter::once(public).chain(others).collect();
-    }
-    let comments = all(snapshot).map(|names| names.comments()).unwrap_or_default();
-    let description = |comment: pg::definitions::Comment| {
-        let object = comment.oid;
-        let column = column_number(snapshot, object, comment.column);
-        Description { object, class: comment.class, column, text: comment.text }
+/// All comments on users' objects; with `oid`, at least those on that object.
+pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> Vec<Description> {
+    let holders: Vec<&Object> = match oid {
+        Some(oid) if let Some(id) = pg::oids::object_of(oid) => Vec::from_iter(snapshot.object(id)),
+        Some(oid) if let Some(id) = pg::oids::table_of(oid) => {
+            let users = snapshot.users_of(snapshot.table_with(oid).map_or(id, |table| table.id));
+            users.filter(|user| user.kind == ObjectKind::Note).collect()
+        }
+        Some(oids::PUBLIC_NAMESPACE) => snapshot.of_kind(ObjectKind::Note).collect(),
+        Some(_) => Vec::new(),
+        None => snapshot.objects().collect(),
     };
-    let mut all: Vec<Description> = comments.into_iter().map(description).collect();
-    if !all.iter().any(|one| one.object == public.object && one.class == public.class) {
-        all.push(public);
+    let mut all = Vec::from_iter(holders.iter().filter_map(|note| comment::read(snapshot, note)));
+    let says = |object: &&Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
+    for group in groups(snapshot, holders.into_iter().filter(says)) {
+        let comments = group.kept.names.comments().into_iter();
+        for own in comments.filter(|said| pg::oids::object_of(said.oid).is_some_and(|id| group.ids.contains(&id))) {
+            all.push(Description {
+                subject: Subject { class: own.class, oid: own.oid, column: own.column as u32 },
+                text: own.text,
+            });
+        }
     }
-    all.extend(others);
+    let known =
+        |oid, class, text: &str| Description { subject: Subject { class, oid, column: 0 }, text: text.to_owned() };
+    if all.iter().all(|said| said.subject.oid != oids::PUBLIC_NAMESPACE) {
+        all.push(known(oids::PUBLIC_NAMESPACE, PG_NAMESPACE_OID, PUBLIC_COMMENT));
+    }
+    let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
+    all.extend(language.map(|(oid, class)| known(oid, class, "PL/pgSQL procedural language")));
+    all.extend(
+        extension::installed(snapshot)
+            .filter_map(|own| Some(known(oids::view(own.id), PG_EXTENSION, own.others.first()?))),
+    );
+    if oid.is_none_or(|oid| pg::oids::id_of(oid).is_some() && snapshot.table_with(oid).is_none()) {
+        let policies = privileges::policies(snapshot).map(|(_, policy)| policy);
+        all.extend(
+            policies.filter_map(|own| Some(known(oids::of(own.id), privileges::PG_POLICY, own.comment.as_ref()?))),
+        );
+    }
+    all.retain(|said| !said.text.is_empty());
     all
 }
 
-/// Rows of one of PostgreSQL's own tables, which has the columns of `like`, about types that users have made: those with such a type's oid in
-/// the column `of`.
-pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str, of: &str) -> Vec<Vec<Value>> {
-    let is_type = |object: &&Object| object.kind == ObjectKind::Type;
-    let at = like.columns().iter().position(|(name, _)| *name == of);
-    let (Some(_), Some(at)) = (snapshot.objects().find(is_type), at) else { return Vec::new() };
-    let Some(names) = all(snapshot).map(Arc::new) else { return Vec::new() };
-    let mut rows = match builtin::rows(&names, like, table) {
-        Ok(rows) => rows,
-        Err(error) => {
-            tracing::error!(table, %error, "the types could not be shown");
-            return Vec::new();
-        }
-    };
-    rows.retain(|row| {
-        let Value::Oid(oid) = row[at] else { return false };
-        pg::oids::object_of(oid).and_then(|id| snapshot.object(id)).filter(is_type).is_some()
-    });
-    rows
-}
-
-fn all(snapshot: &CatalogSnapshot) -> Option<pg::Names> {
-    names::all("", snapshot).inspect_err(|error| tracing::error!(%error, "the objects could not be made")).ok()
+/// The rows about users' types of one of PostgreSQL's own tables, which has the columns of `like`.
+pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> Vec<Vec<Value>> {
+    let rows = builtin::rows_of(&groups(snapshot, snapshot.of_kind(ObjectKind::Type)), like, table);
+    rows.inspect_err(|error| tracing::error!(table, %error, "the types could not be shown")).unwrap_or_default()
 }

@@ -62,11 +62,11 @@ fn pg_namespace(snapshot: &CatalogSnapshot) -> SystemTable {
 
 fn pg_description(snapshot: &CatalogSnapshot) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
-    for said in made::descriptions(snapshot) {
+    for said in made::descriptions(snapshot, None) {
         rows.push(&[
-            ("objoid", oid(said.object)),
-            ("classoid", oid(said.class)),
-            ("objsubid", int4(said.column)),
+            ("objoid", oid(said.subject.oid)),
+            ("classoid", oid(said.subject.class)),
+            ("objsubid", int4(said.subject.column as i32)),
             ("description", text(said.text)),
         ]);
     }
@@ -117,9 +117,11 @@ fn pg_database(snapshot: &CatalogSnapshot) -> SystemTable {
 
 fn pg_collation() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
-    for (id, name, provider) in
-        [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c"), (951, "POSIX", "c")]
-    {
+    for (id, name, provider) in [
+        (oids::DEFAULT_COLLATION, "default", "d"),
+        (oids::C_COLLATION, "C", "c"),
+        (oids::POSIX_COLLATION, "POSIX", "c"),
+    ] {
         rows.push(&[
             ("oid", oid(id)),
             ("collname", text(name)),

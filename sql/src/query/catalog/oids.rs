@@ -6,7 +6,7 @@ use pg::ObjectKind;
 
 use crate::{
     catalog::{
-        CatalogSnapshot, Table, TableDescriptor,
+        CatalogSnapshot, TableDescriptor,
         descriptor::{IndexDescriptor, PUBLIC_SCHEMA, TEMPORARY},
     },
     error::{SqlError, SqlResult, SqlState},
@@ -30,6 +30,8 @@ pub const BTREE: u32 = 403;
 pub const DEFAULT_COLLATION: u32 = 100;
 /// The "C" collation.
 pub const C_COLLATION: u32 = 950;
+/// The "POSIX" collation.
+pub const POSIX_COLLATION: u32 = 951;
 /// The database `postgres`.
 pub const DATABASE: u32 = 5;
 /// pg_default, the tablespace of everything.
@@ -38,6 +40,8 @@ pub const TABLESPACE: u32 = 1663;
 pub const GLOBAL_TABLESPACE: u32 = 1664;
 /// `pg_class`, for columns that say which catalog an object is of.
 pub const PG_CLASS: u32 = 1259;
+/// The same for `pg_constraint`.
+pub const PG_CONSTRAINT: u32 = 2606;
 /// `pg_database.oid`: those that every cluster has PostgreSQL's.
 pub fn database(id: u32) -> u32 {
     match id {
@@ -71,6 +75,23 @@ pub fn primary_constraint(table: &TableDescriptor) -> u32 {
 /// A UNIQUE constraint's.
 pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
     pg::oids::oid_of(index.id) + 1
+}
+
+/// The oids and names of a table's indexes.
+pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
+    (table.primary_key.iter().map(|name| (primary_index(table), name)))
+        .chain(table.indexes.iter().map(|index| (of(index.id), &index.name)))
+        .chain(table.special_indexes.iter().map(|index| (of(index.id), &index.name)))
+}
+
+/// The oids and names of a table's constraints.
+pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
+    (table.primary_key.iter().map(|name| (primary_constraint(table), name)))
+        .chain(
+            table.indexes.iter().filter(|index| index.constraint).map(|index| (unique_constraint(index), &index.name)),
+        )
+        .chain(table.checks.iter().map(|check| (of(check.id), &check.name)))
+        .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
 }
 
 /// The rule by which a view is its query.
@@ -157,11 +178,9 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     if let Some(view) = found {
         return Ok(view);
     }
-    let index = |table: &Table| {
-        let index = table.indexes.iter().find(|index| index.name == name).map(|index| of(index.id));
-        index.or_else(|| (table.primary_key.as_deref() == Some(name)).then(|| primary_index(table)))
-    };
-    snapshot.tables().find_map(index).ok_or_else(|| SqlError::undefined_table(text))
+    let index =
+        snapshot.table_of_index(schema, name).and_then(|table| indexes(table).find(|(_, known)| *known == name));
+    index.map(|(oid, _)| oid).ok_or_else(|| SqlError::undefined_table(text))
 }
 
 /// Schema and name in the text of a relation's name.

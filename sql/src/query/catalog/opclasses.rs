@@ -27,3 +27,15 @@ pub fn default(pg_type: PgType) -> u32 {
     let pg_type = if pg_type == PgType::Varchar { PgType::Text } else { pg_type };
     DEFAULTS.iter().find(|(_, of)| *of == pg_type).map_or(0, |(id, _)| *id)
 }
+
+/// A class that is no type's default. Texts are ordered by their bytes, so these order as the default classes do.
+pub fn named(name: &str) -> Option<u32> {
+    let known = [(4217, "text_pattern_ops"), (4218, "varchar_pattern_ops"), (4219, "bpchar_pattern_ops")];
+    known.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid)
+}
+
+/// `pg_am.oid` of an index method. The methods of extensions have no row there, and count as btree.
+pub fn method(name: &str) -> u32 {
+    let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
+    known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(super::oids::BTREE, |(oid, _)| oid)
+}

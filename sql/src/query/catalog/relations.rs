@@ -7,12 +7,13 @@ use pg::{ShownExpression, ShownIndex, Value};
 use super::{
     PG_CATALOG,
     columns::{FORMS, collation_of},
-    functions, made, oids, opclasses,
+    families, functions, made, oids, opclasses,
     table::{SystemTable, int2, int4, oid, text, truth},
 };
 use crate::{
     catalog::{
         CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, TableDescriptor,
+        annotation::{Topic, WHOLE},
         descriptor::{IndexColumn, PRIMARY_INDEX, TEMPORARY},
         family::Family,
         foreign_key::Deferral,
@@ -57,8 +58,8 @@ struct Relation<'a> {
     temporary: bool,
     /// Its partitions, or what it is a partition of; INHERITS.
     family: Option<&'a Family>,
-    /// `reloptions`, each as `name=value`.
-    options: &'a [String],
+    /// `reloptions`, each as `name=value`, with commas between.
+    options: Option<&'a str>,
 }
 
 impl Relation<'_> {
@@ -78,7 +79,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("reloftype", oid(0)),
         ("relowner", oid(oids::OWNER)),
         ("relam", oid(relation.method)),
-        ("relfilenode", oid(if relation.kind == "v" { 0 } else { relation.oid })),
+        ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),
         ("reltablespace", oid(0)),
         ("relpages", int4(0)),
         ("reltuples", Datum::Float4(-1.0)),
@@ -101,10 +102,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("relrewrite", oid(0)),
         ("relfrozenxid", text("0")),
         ("relminmxid", text("0")),
-        (
-            "reloptions",
-            if relation.options.is_empty() { Datum::Null } else { text(format!("{{{}}}", relation.options.join(","))) },
-        ),
+        ("reloptions", relation.options.map_or(Datum::Null, |options| text(format!("{{{options}}}")))),
         (
             "relpartbound",
             partition.filter(|_| relation.is_table()).map_or(Datum::Null, |partition| text(&partition.bound)),
@@ -155,17 +153,27 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             row_security: table.row_security,
             family: Some(&table.family),
             temporary,
-            options: &[],
+            options: table.annotation(Topic::Parameters, WHOLE),
         },
     );
+    let identity =
+        table.annotation(Topic::ReplicaIdentity, WHOLE).map_or("d", |said| if said.len() == 1 { said } else { "i" });
+    rows.amend(&[
+        ("relreplident", text(identity)),
+        ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
+    ]);
+    let parts = families::parts(snapshot, table);
     let key = table.primary_key.iter().map(|key| (oids::primary_index(table), key, table.key.len()));
     let plain = table.indexes.iter().map(|index| (oids::of(index.id), &index.name, index.positions().count()));
     let special = table.special_indexes.iter().map(|index| (oids::of(index.id), &index.name, index.keys.len()));
     for (oid, name, columns) in key.chain(plain).chain(special) {
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
-        let method = oids::BTREE;
+        let special = table.special_indexes.iter().find(|index| index.name == *name);
+        let method = special.map_or(oids::BTREE, |index| opclasses::method(index.method()));
+        let options = pg::oids::id_of(oid).and_then(|id| table.annotation(Topic::Parameters, id));
         let index = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
-        push_relation(rows, &Relation { temporary, ..index });
+        push_relation(rows, &Relation { temporary, options, ..index });
+        rows.amend(&[("relispartition", truth(parts.iter().any(|part| part.oid == oid)))]);
     }
 }
 
@@ -186,18 +194,26 @@ fn pg_class(snapshot: &CatalogSnapshot) -> SystemTable {
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
         let temporary = view.schema.starts_with(TEMPORARY);
         let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
-        let has_triggers =
-            snapshot.objects().any(|known| known.kind == pg::ObjectKind::Trigger && known.objects.contains(&view.id));
-        push_relation(&mut rows, &Relation { temporary, has_triggers, options: &options, ..relation });
+        let has_triggers = snapshot.users_of(view.id).any(|known| known.kind == pg::ObjectKind::Trigger);
+        push_relation(
+            &mut rows,
+            &Relation {
+                temporary,
+                has_triggers,
+                options: Some(&*options.join(",")).filter(|all| !all.is_empty()),
+                ..relation
+            },
+        );
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_class", "oid"));
+    rows.extend(made::of_types(snapshot, &rows, "pg_class"));
     rows.extend(SYSTEM.clone());
     rows
 }
 
 /// Something of each of these columns, as an int2vector or oidvector is written.
-fn vector(table: &TableDescriptor, positions: &[usize], of: fn(&ColumnDescriptor) -> u32) -> Datum {
-    let numbers: Vec<String> = positions.iter().map(|at| table.columns.get(*at).map_or(0, of).to_string()).collect();
+fn vector(table: &TableDescriptor, positions: &[usize], mut of: impl FnMut(&ColumnDescriptor) -> u32) -> Datum {
+    let numbers: Vec<String> =
+        positions.iter().map(|at| table.columns.get(*at).map_or(0, &mut of).to_string()).collect();
     text(numbers.join(" "))
 }
 
@@ -289,6 +305,12 @@ fn pg_index(snapshot: &CatalogSnapshot) -> SystemTable {
             None => Datum::Null,
         };
         let shown = index.shown.as_ref();
+        let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.id)));
+        let mut classes =
+            pg::oids::id_of(index.id).into_iter().flat_map(|id| table.annotations(Topic::OperatorClasses, id));
+        let class = |column: &ColumnDescriptor| {
+            classes.next().and_then(opclasses::named).unwrap_or(opclasses::default(column.column_type.pg_type))
+        };
         rows.push(&[
             ("indexrelid", oid(index.id)),
             ("indrelid", oid(oids::of(table.id))),
@@ -299,15 +321,15 @@ fn pg_index(snapshot: &CatalogSnapshot) -> SystemTable {
             ("indisprimary", truth(index.primary)),
             ("indisexclusion", truth(false)),
             ("indimmediate", truth(index.immediate)),
-            ("indisclustered", truth(false)),
+            ("indisclustered", is_chosen(Topic::Cluster)),
             ("indisvalid", truth(index.valid)),
             ("indcheckxmin", truth(false)),
             ("indisready", truth(true)),
             ("indislive", truth(true)),
-            ("indisreplident", truth(false)),
+            ("indisreplident", is_chosen(Topic::ReplicaIdentity)),
             ("indkey", vector(table, &index.positions, |column| column.id)),
             ("indcollation", vector(table, keys, |column| collation_of(column.column_type.pg_type))),
-            ("indclass", vector(table, keys, |column| opclasses::default(column.column_type.pg_type))),
+            ("indclass", vector(table, keys, class)),
             ("indoption", text(options.join(" "))),
             ("indexprs", said(shown.and_then(|shown| shown.expressions.as_ref()))),
             ("indpred", said(shown.and_then(|shown| shown.predicate.as_ref()))),
@@ -320,6 +342,11 @@ fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
     let mut push = |table: &TableDescriptor, id: u32, name: &str, (kind, deferral), index: u32, columns: Datum| {
         let check = table.checks.iter().find(|check| oids::of(check.id) == id);
+        let above = families::parts(snapshot, table).into_iter().find(|part| part.oid == id);
+        let parents =
+            check.map_or(usize::from(above.is_some()), |check| snapshot.parents_with_check(table, &check.name));
+        let is_local =
+            parents == 0 || check.is_some_and(|check| table.annotation(Topic::LocalCheck, check.id).is_some());
         rows.push(&[
             ("oid", oid(id)),
             ("conname", text(name)),
@@ -331,13 +358,13 @@ fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
             ("conrelid", oid(oids::of(table.id))),
             ("contypid", oid(0)),
             ("conindid", oid(index)),
-            ("conparentid", oid(0)),
+            ("conparentid", oid(above.map_or(0, |part| part.of))),
             ("confrelid", oid(0)),
             ("confupdtype", text(" ")),
             ("confdeltype", text(" ")),
             ("confmatchtype", text(" ")),
-            ("coninhcount", int4(0)),
-            ("conislocal", truth(true)),
+            ("coninhcount", int4(parents as i32)),
+            ("conislocal", truth(is_local)),
             ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
             ("conkey", columns),
         ]);
@@ -363,7 +390,7 @@ fn pg_constraint(snapshot: &CatalogSnapshot) -> SystemTable {
             push_foreign_key(&mut rows, snapshot, table, key);
         }
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_constraint", "contypid"));
+    rows.extend(made::of_types(snapshot, &rows, "pg_constraint"));
     rows
 }
 
@@ -379,6 +406,7 @@ fn push_foreign_key(
     key: &ForeignKeyDescriptor,
 ) {
     let Some(parent) = snapshot.by_id(key.parent) else { return };
+    let above = snapshot.inherited_key(table, key);
     rows.push(&[
         ("oid", oid(oids::of(key.id))),
         ("conname", text(&key.name)),
@@ -390,15 +418,19 @@ fn push_foreign_key(
         ("conrelid", oid(oids::of(table.id))),
         ("contypid", oid(0)),
         ("conindid", oid(index_of_key(parent, key))),
-        ("conparentid", oid(0)),
+        ("conparentid", oid(above.map_or(0, |(_, above)| oids::of(above.id)))),
         ("confrelid", oid(oids::of(parent.id))),
         ("confupdtype", text(key.on_update.letter())),
         ("confdeltype", text(key.on_delete.letter())),
         ("confmatchtype", text(if key.match_full { "f" } else { "s" })),
-        ("coninhcount", int4(0)),
-        ("conislocal", truth(true)),
+        ("coninhcount", int4(above.is_some().into())),
+        ("conislocal", truth(above.is_none())),
         ("connoinherit", truth(true)),
         ("conkey", numbers(table, key.columns.iter().copied())),
+        (
+            "confdelsetcols",
+            if key.set_on_delete.is_empty() { Datum::Null } else { numbers(table, key.set_by(true).into_iter()) },
+        ),
         ("confkey", numbers(parent, key.referenced.iter().copied())),
     ]);
 }

@@ -1,15 +1,15 @@
 //! Sequences and what hangs on columns: pg_sequence, pg_depend.
 
 use super::{
-    PG_CATALOG, families, made, oids, relations,
+    PG_CATALOG, families, made,
+    oids::{self, PG_CONSTRAINT},
+    relations,
     table::{SystemTable, int4, int8, oid, text, truth},
 };
-use crate::catalog::{CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+use crate::catalog::{CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor, directory::words};
 
 /// `pg_attrdef`, for columns that say which catalog an object is of.
 const PG_ATTRDEF: u32 = 2604;
-/// The same for `pg_constraint`.
-const PG_CONSTRAINT: u32 = 2606;
 /// The same for `pg_rewrite`.
 const PG_REWRITE: u32 = 2618;
 
@@ -67,7 +67,7 @@ fn pg_depend(snapshot: &CatalogSnapshot) -> SystemTable {
     }
     for table in snapshot.tables() {
         for column in table.columns.iter().filter(|column| column.default.is_some() || column.generated.is_some()) {
-            push_default(&mut rows, table, column);
+            push_default(&mut rows, snapshot, table, column);
         }
         push_constraints(&mut rows, snapshot, table);
         for part in families::parts(snapshot, table) {
@@ -122,11 +122,17 @@ fn push_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &
 }
 
 /// A default goes with its column, and needs the sequence that it draws from; a generated column needs those that it is computed from.
-fn push_default(rows: &mut SystemTable, table: &TableDescriptor, column: &ColumnDescriptor) {
+fn push_default(
+    rows: &mut SystemTable,
+    snapshot: &CatalogSnapshot,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) {
     let default = (PG_ATTRDEF, oids::default(table, column.id), 0);
     let own = (oids::PG_CLASS, oids::of(table.id), column.id);
     push(rows, (default, own, "a"));
-    if let Some(sequence) = column.sequence {
+    let named = column.drawing_default().into_iter().flat_map(|text| snapshot.candidates_in(&words(text)));
+    for sequence in named.filter(|id| snapshot.sequence(*id).is_some()).chain(column.sequence) {
         push(rows, (default, (oids::PG_CLASS, oids::of(sequence), 0), "n"));
     }
     let read = column.generated.as_ref().map(|expr| relations::read_by(table, expr)).unwrap_or_default();

@@ -39,7 +39,13 @@ impl SystemTable {
 
     /// Adds a row with these values.
     pub fn push(&mut self, said: &[(&str, Datum)]) {
-        let mut row = vec![Value::Null; self.columns.len()];
+        self.rows.push(vec![Value::Null; self.columns.len()]);
+        self.amend(said);
+    }
+
+    /// Sets values in the last row.
+    pub fn amend(&mut self, said: &[(&str, Datum)]) {
+        let Some(mut row) = self.rows.pop() else { return };
         for (name, datum) in said {
             let place = self.place(name);
             debug_assert!(place.is_some(), "there is no column {name}");

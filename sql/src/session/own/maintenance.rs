@@ -7,7 +7,7 @@ use pg::maintenance::{Kept, Maintenance, RelationName};
 
 use super::{OwnStatement, shared};
 use crate::{
-    access::Securable,
+    access::{Class, Securable},
     catalog::{CatalogSnapshot, Table},
     error::{Severity, SqlError, SqlResult, SqlState},
     session::{Session, TransactionStatus, portal::Running},
@@ -29,6 +29,9 @@ impl OwnStatement for Maintenance {
             }
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            if self.tag == "REINDEX" {
+                self.kept.iter().try_for_each(|kept| check_reindexed(&catalog, kept))?;
+            }
             if self.analyzes {
                 analyze(session, &catalog, &self.kept).await?;
             }
@@ -83,6 +86,21 @@ fn check(catalog: &CatalogSnapshot, kept: &Kept) -> SqlResult<()> {
             None => Err(SqlError::undefined_table(&name.1)),
         },
     }
+}
+
+/// 42809 for REINDEX TABLE of another kind of relation, 42501 unless the user is the owner.
+fn check_reindexed(catalog: &CatalogSnapshot, kept: &Kept) -> SqlResult<()> {
+    let found = match kept {
+        Kept::Schema(name) => catalog.securable_schema(name)?,
+        Kept::Table(name, _) | Kept::Index(name) => catalog.securable_relation(name)?,
+    };
+    if matches!(kept, Kept::Table(..)) && !matches!(found.class, Class::Table | Class::MaterializedView) {
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is not a table or materialized view", found.name),
+        ));
+    }
+    catalog.check_owner(&found)
 }
 
 /// The schema in which a relation of this name is, PostgreSQL's own included.

@@ -4,11 +4,13 @@ mod access;
 mod database;
 mod maintenance;
 mod materialized;
+mod two_phase;
 
 use std::{fmt, sync::Arc};
 
 use futures::future::BoxFuture;
 use pg::{
+    TableChange::{Hint, Move},
     alter_table::Step,
     domains::AlterDomain,
     settings::{Assignment, SetRole},
@@ -44,7 +46,8 @@ pub(super) enum Read {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
 /// By the words that they may begin with.
-const READERS: [(&[&str], Reader); 10] = [
+const READERS: [(&[&str], Reader); 11] = [
+    (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
     (&["GRANT", "REVOKE", "REASSIGN", "CREATE", "ALTER", "DROP", "COMMENT"], access::read),
     (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
@@ -115,6 +118,12 @@ impl OwnStatement for pg::AlterTable {
         Box::pin(async move {
             for step in &self.steps {
                 match step {
+                    Step::Read(pg::TableAction { table: (schema, name), change: Move(_) | Hint(_), text, .. })
+                        if let Some(view) = session.snapshot().view(schema.as_deref(), name) =>
+                    {
+                        let text = format!("ALTER VIEW {}.{} {text}", pg::quoted(&view.schema), pg::quoted(&view.name));
+                        session.run_utility(&text).await.map_err(SqlError::without_position)?;
+                    }
                     Step::Read(action) => drop(
                         session.schema_change(SchemaStatement::Action(action), single && self.steps.len() == 1).await?,
                     ),

@@ -1,0 +1,2 @@
+DROP TABLE book, author;
+DROP TYPE kind, place;

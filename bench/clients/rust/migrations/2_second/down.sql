@@ -1,0 +1,1 @@
+ALTER TABLE book DROP pages, ALTER title TYPE text;

@@ -1,0 +1,149 @@
+//! Hints for PostgreSQL's storage and planner. They have no effect here, and are kept as [annotations](crate::catalog::annotation). PURE.
+
+use datafusion::sql::sqlparser::ast::{BinaryOperator, CreateIndex, CreateTableOptions, Expr, SqlOption};
+use pg::alter_table::{Hint, Parameter};
+
+use super::alter::place_of;
+use crate::{
+    catalog::{
+        TableDescriptor,
+        annotation::{Topic, WHOLE},
+    },
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, folded},
+    query::catalog::{oids, opclasses},
+};
+
+/// Beside those that begin with `autovacuum_` (manual, CREATE TABLE).
+const TABLE_PARAMETERS: [&str; 7] = [
+    "fillfactor",
+    "toast_tuple_target",
+    "parallel_workers",
+    "vacuum_index_cleanup",
+    "vacuum_truncate",
+    "log_autovacuum_min_duration",
+    "user_catalog_table",
+];
+/// Of all index methods (manual, CREATE INDEX).
+const INDEX_PARAMETERS: [&str; 7] = [
+    "fillfactor",
+    "deduplicate_items",
+    "buffering",
+    "fastupdate",
+    "gin_pending_list_limit",
+    "pages_per_range",
+    "autosummarize",
+];
+/// The highest statistics target.
+const MAX_TARGET: i32 = 10_000;
+
+fn invalid(message: String) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+/// Sets and resets storage parameters of the table or of an index. 22023 for an unknown parameter.
+fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
+    let mut all = Vec::from_iter(table.annotations(Topic::Parameters, part).map(str::to_owned));
+    for (name, value) in said {
+        all.retain(|known| known.split('=').next() != Some(name));
+        let is_known = match part {
+            WHOLE => name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name.as_str()),
+            _ => INDEX_PARAMETERS.contains(&name.as_str()),
+        };
+        match (name.as_str(), value) {
+            (_, None) => {}
+            ("oids", Some(value)) if value == "false" => {}
+            ("oids", _) => {
+                return Err(SqlError::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "tables declared WITH OIDS are not supported",
+                ));
+            }
+            // There are no TOAST tables.
+            _ if name.starts_with("toast.") => {}
+            _ if !is_known => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
+            (_, Some(value)) if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => {
+                all.push(format!("{name}={value}"))
+            }
+            (_, Some(value)) => return Err(invalid(format!("invalid value for option \"{name}\": {value}"))),
+        }
+    }
+    table.annotate(Topic::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
+    Ok(())
+}
+
+fn value(said: &Expr) -> Option<String> {
+    Some(said.to_string().trim_matches('\'').to_lowercase())
+}
+
+/// Keeps the clause WITH of CREATE TABLE.
+pub fn of_new_table(table: &mut TableDescriptor, options: &CreateTableOptions) -> SqlResult<()> {
+    let parameter = |option: &SqlOption| match option {
+        SqlOption::KeyValue { key, value: said } => Ok((folded(key), value(said))),
+        _ => Err(SqlError::unsupported("this table option")),
+    };
+    match options {
+        CreateTableOptions::None => Ok(()),
+        CreateTableOptions::With(options) => {
+            set_parameters(table, WHOLE, &options.iter().map(parameter).collect::<SqlResult<Vec<_>>>()?)
+        }
+        other if other.to_string().eq_ignore_ascii_case("tablespace pg_default") => Ok(()),
+        other => Err(SqlError::unsupported(format!("the table option {other}"))),
+    }
+}
+
+/// Keeps the operator classes and the clause WITH of CREATE INDEX, for the table's newest plain index.
+pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
+    let classes =
+        create.columns.iter().map(|column| Some(RelationName::new(column.operator_class.as_ref()?).ok()?.name));
+    let classes =
+        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::named(name).is_some()).unwrap_or_default()));
+    table.annotate(
+        Topic::OperatorClasses,
+        id,
+        classes.iter().any(|class| !class.is_empty()).then(|| classes.join(",")),
+    );
+    let parameter = |option: &Expr| match option {
+        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => (left.to_string().to_lowercase(), value(right)),
+        name => (name.to_string().to_lowercase(), Some("true".to_owned())),
+    };
+    set_parameters(table, id, &Vec::from_iter(create.with.iter().map(parameter)))
+}
+
+/// Keeps an action of ALTER TABLE or ALTER INDEX. `relation` is the name of the table or of the index.
+pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
+    let column = |name: &str| Ok::<_, SqlError>(table.columns[place_of(table, name)?].id);
+    let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {
+        Some((oid, _)) => Ok(oid.to_string()),
+        None => Err(SqlError::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("index \"{name}\" for table \"{}\" does not exist", table.name),
+        )),
+    };
+    let (topic, part, text) = match hint {
+        Hint::Parameters(said) if relation == table.name => return set_parameters(table, WHOLE, said),
+        Hint::Parameters(said) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
+            return set_parameters(table, index.id, said);
+        }
+        _ if relation != table.name => return Ok(()),
+        Hint::Statistics(_, target) if *target < -1 => {
+            return Err(invalid(format!("statistics target {target} is too low")));
+        }
+        Hint::Statistics(name, target) => (Topic::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string())),
+        Hint::Storage(name, storage) => {
+            let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
+            let known = letters.into_iter().find(|(known, _)| known == storage);
+            let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
+            (Topic::Storage, column(name)?, Some(letter.to_owned()))
+        }
+        Hint::Cluster(name) => (Topic::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
+        Hint::ReplicaIdentity(letter, name) => {
+            (Topic::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
+        }
+        Hint::Other(Some(name)) => return column(name).map(drop),
+        Hint::Other(None) | Hint::Parameters(_) => return Ok(()),
+    };
+    table.annotate(topic, part, text);
+    Ok(())
+}

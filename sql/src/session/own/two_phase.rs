@@ -1,0 +1,36 @@
+//! What a transaction manager over several databases says: PREPARE TRANSACTION, COMMIT PREPARED, ROLLBACK PREPARED. All get 0A000.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::{OwnStatement, shared};
+use crate::{
+    error::{SqlError, SqlResult},
+    session::{Session, portal::Running},
+};
+
+/// As in PostgreSQL, a PREPARE TRANSACTION that fails ends the transaction.
+#[derive(Debug)]
+struct PrepareTransaction;
+
+pub(super) fn read(_: &str, body: &str) -> SqlResult<Option<Arc<dyn OwnStatement>>> {
+    let mut words = body.split_ascii_whitespace();
+    let (Some(first), Some(second), Some(name)) = (words.next(), words.next(), words.next()) else { return Ok(None) };
+    match format!("{first} {second}").to_ascii_uppercase().as_str() {
+        _ if !name.starts_with('\'') => Ok(None),
+        "PREPARE TRANSACTION" => Ok(Some(shared(PrepareTransaction))),
+        said @ ("COMMIT PREPARED" | "ROLLBACK PREPARED") => Err(SqlError::unsupported(said)),
+        _ => Ok(None),
+    }
+}
+
+impl OwnStatement for PrepareTransaction {
+    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            session.end_portals();
+            session.end_transaction(false, false).await?;
+            Err(SqlError::unsupported("PREPARE TRANSACTION"))
+        })
+    }
+}
