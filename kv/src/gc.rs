@@ -228,7 +228,7 @@ mod tests {
         let at = |ts: u64| {
             let read_ts = Timestamp(ts);
             let scanned = |reverse| {
-                let spec = ScanSpec { read_ts, limit: u64::MAX, max_bytes: u64::MAX, reverse };
+                let spec = ScanSpec { read_ts, limit: u64::MAX, max_bytes: u64::MAX, reverse, changed_after: None };
                 let mut rows = Vec::new();
                 let row = |key: &[u8], value: &[u8]| {
                     rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));

@@ -26,6 +26,7 @@ use crate::{
         role::{MONITOR, POSTGRES},
         store,
     },
+    counters::{Counters, statements::Statements},
     error::{SqlError, SqlResult, SqlState},
     garbage,
     login::{self, Applicant, Proof},
@@ -69,6 +70,7 @@ pub struct Gateway {
     ids: Ids,
     pools: Arc<Pools>,
     statistics: Arc<Statistics>,
+    counters: (Arc<Counters>, Statements),
     backends: Arc<Backends>,
     channels: Arc<Channels>,
     id: OnceLock<u64>,
@@ -89,8 +91,10 @@ impl Gateway {
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());
         let started_us = config.clock.wall_us();
+        let counters = Arc::<Counters>::default();
         Arc::new(Gateway {
-            statistics: Arc::new(Statistics::new(config.clone())),
+            statistics: Arc::new(Statistics::new(config.clone(), Arc::clone(&counters))),
+            counters: (counters, Statements::default()),
             config,
             catalog: OnceLock::new(),
             planner: StatementPlanner::default(),
@@ -320,6 +324,12 @@ impl Gateway {
     pub(crate) fn statistics(&self) -> &Arc<Statistics> {
         &self.statistics
     }
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
+        &self.counters.0
+    }
+    pub(crate) fn statements(&self) -> &Statements {
+        &self.counters.1
+    }
     pub(crate) fn row_ids(&self) -> &RowIds {
         &self.row_ids
     }
@@ -388,7 +398,7 @@ impl kv::GatewayDoor for Gateway {
         match request.body {
             Some(Body::ListSessions(_)) => {
                 let (uses, sessions) = (self.uses(), self.backends.list());
-                GatewayResponse { gateway_id: self.id(), sessions, uses, signalled: false }
+                GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
             }
             Some(Body::CallBack(call)) => self.call_back(call).await,
             Some(Body::HandBack(back)) => {
@@ -401,6 +411,19 @@ impl kv::GatewayDoor for Gateway {
             }
             Some(Body::Signal(signal)) => {
                 GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
+            }
+            Some(Body::Counters(request)) if request.reset => {
+                self.catalog
+                    .get()
+                    .into_iter()
+                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id)));
+                GatewayResponse::default()
+            }
+            Some(Body::Counters(_)) => {
+                GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
+            }
+            Some(Body::Statements(request)) => {
+                GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
             }
             Some(Body::Poke(_)) => {
                 self.channels.poke();

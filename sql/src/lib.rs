@@ -26,6 +26,7 @@ pub mod backup;
 pub mod catalog;
 pub mod codec;
 pub mod copy;
+pub mod counters;
 pub mod ddl;
 pub mod dml;
 pub mod error;

@@ -31,6 +31,8 @@ pub enum Planted {
     SkipParentLock,
     /// CREATE TRIGGER does not wait for the writers of its table. Their rows commit later, and never fire the trigger.
     TriggerWithoutLock,
+    /// ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
+    SkipLastCatchUp,
 }
 
 /// The bug of a gateway, if it has one.

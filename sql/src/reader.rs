@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::query::profile::Profile;
+use crate::{
+    catalog::TableDescriptor,
+    counters::{Counter, Counters},
+    query::{catalog::oids, profile::Profile},
+};
 
 /// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
 ///
@@ -13,16 +17,33 @@ pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
     profile: Option<Arc<Profile>>,
+    counters: Arc<Counters>,
 }
 
 impl Reader {
     /// Reads everything through `main`.
-    pub fn new(main: kv::Txn) -> Self {
-        Reader { main, unpublished: None, profile: None }
+    pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
+        Reader { main, unpublished: None, profile: None, counters }
+    }
+    /// Adds to one of the gateway's counters.
+    pub fn count(&self, counter: Counter, oid: u32, count: usize) {
+        self.counters.add(counter, oid, count as u64);
+    }
+    /// Counts rows that were written to a table.
+    pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
+        self.count(counter, oids::of(table.id), rows);
+    }
+    /// The same reader, whose requests are counted in `trips`.
+    pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
+        let unpublished = self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), txn.counting(trips)));
+        Reader { main: self.main.counting(trips), unpublished, ..self.clone() }
     }
     /// Records what is read, for EXPLAIN ANALYZE.
     pub fn with_profile(self, profile: Option<Arc<Profile>>) -> Self {
-        Reader { profile, ..self }
+        match &profile {
+            Some(known) => Reader { profile: profile.clone(), ..self.counting(known.trips()) },
+            None => self,
+        }
     }
     /// Where reads are recorded.
     pub fn profile(&self) -> Option<&Profile> {
@@ -46,16 +67,12 @@ impl Reader {
     }
     /// The same transactions, published tables at a fresh snapshot.
     pub fn at_fresh_snapshot(&self) -> Self {
-        Reader {
-            main: self.main.at_fresh_snapshot(),
-            unpublished: self.unpublished.clone(),
-            profile: self.profile.clone(),
-        }
+        Reader { main: self.main.at_fresh_snapshot(), ..self.clone() }
     }
     /// For what a statement reads that writes meanwhile: it sees what was written before now, once [`Reader::detach`] was called.
     pub fn as_statement(&self) -> Self {
         let unpublished = self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), txn.as_statement()));
-        Reader { main: self.main.as_statement(), unpublished, profile: self.profile.clone() }
+        Reader { main: self.main.as_statement(), unpublished, ..self.clone() }
     }
     /// What is written through other handles from now on is not seen here.
     pub async fn detach(&self) -> Result<(), kv::Error> {

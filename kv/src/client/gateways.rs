@@ -73,11 +73,15 @@ impl Client {
 
     /// Has gateways call a table back for a session: the answers of those that answer.
     pub async fn call_back(&self, call_back: CallBackRequest) -> Result<Vec<GatewayResponse>, Error> {
-        let request = GatewayRequest { body: Some(gateway_request::Body::CallBack(call_back)) };
-        let answers = self.ask_all(kv_request::Body::Gateway(request)).await?;
+        self.ask_gateways(gateway_request::Body::CallBack(call_back)).await
+    }
+
+    /// Asks all gateways: the answers of those that answer.
+    pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
+        let answers = self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?;
         let answer = |(_, answer)| match answer {
             kv_response::Body::Gateway(answer) => Ok(answer),
-            _ => Err(wrong_answer("call back")),
+            _ => Err(wrong_answer("request to gateways")),
         };
         answers.into_iter().map(answer).collect()
     }

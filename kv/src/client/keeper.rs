@@ -41,7 +41,7 @@ impl Client {
             loop {
                 clock.sleep(pause).await;
                 let Some(inner) = inner.upgrade() else { return };
-                let client = Client { inner };
+                let client = Client { inner, trips: None };
                 if !client.keep_all() {
                     return;
                 }

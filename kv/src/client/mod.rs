@@ -27,6 +27,7 @@ mod reads;
 pub mod region_map;
 mod resolver;
 mod retry;
+mod round_trips;
 mod route;
 mod row_locks;
 mod scan;
@@ -56,6 +57,7 @@ use near::Source;
 use region_map::RegionMap;
 
 pub use region_map::Route;
+pub use round_trips::RoundTrips;
 pub use row_locks::{LockedRow, OnLocked, RowLock};
 pub use scan::{Page, Scan, ScanOptions};
 pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
@@ -115,6 +117,8 @@ type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// Counts the requests of this handle.
+    trips: Option<RoundTrips>,
 }
 
 struct Inner {
@@ -162,7 +166,7 @@ impl Client {
         let (regions, keeper, in_use) = (RwLock::default(), Keeper::default(), Arc::default());
         let (recent, newest_reads) = Default::default();
         let inner = Inner { rpc, pd, clock, spawn, regions, jitter, keeper, in_use, recent, newest_reads, config };
-        Client { inner: Arc::new(inner) }
+        Client { inner: Arc::new(inner), trips: None }
     }
 
     pub(crate) fn has(&self, bug: Planted) -> bool {
@@ -180,6 +184,11 @@ impl Client {
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         let known = self.known_reads();
         Ok(Txn::serializable(self.clone(), self.timestamp().await?, known))
+    }
+
+    /// A transaction that begins now and has another transaction's snapshot. The caller must lock each row that it writes.
+    pub async fn begin_with_snapshot(&self, ts: Timestamp) -> Result<Txn, Error> {
+        Ok(self.begin().await?.with_snapshot(ts))
     }
 
     /// A read-only transaction at a timestamp that PD has issued before.

@@ -46,6 +46,7 @@ impl Client {
         let own = self.inner.rpc.local_store().filter(|own| *own != route.store)?;
         route.region.peer_on(own)?;
         let request = self.request(route, body, self.remaining(deadline), Source::Nearest);
+        self.trips.iter().for_each(|trips| trips.add(route.region.id));
         let reply = self.inner.rpc.call(own, request).await.ok()?;
         reply.response.region_error.is_none().then_some(reply)
     }

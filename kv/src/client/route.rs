@@ -160,6 +160,7 @@ impl Client {
             return Attempt::Failed(Error::Unavailable(format!("no time left to ask region {}", route.region.id)));
         }
         let request = self.request(route, body, remaining, from);
+        self.trips.iter().for_each(|trips| trips.add(route.region.id));
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {

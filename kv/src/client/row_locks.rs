@@ -147,7 +147,7 @@ impl Txn {
     }
 
     async fn lock_stored(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let client = self.client().clone();
+        let client = self.asking().into_owned();
         let until = match lock.on_locked {
             OnLocked::WaitFor(limit) => Some(client.inner.clock.now() + limit),
             _ => None,

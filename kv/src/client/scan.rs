@@ -62,6 +62,7 @@ pub struct Scan {
     spills: Spills,
     rest: Option<KeyRange>,
     left: Option<u64>,
+    changed_after: Timestamp,
     fetching: Option<oneshot::Receiver<Result<Fetched, Error>>>,
 }
 
@@ -86,7 +87,24 @@ impl Scan {
     ) -> Self {
         let rest = (!options.range.is_empty()).then(|| options.range.clone());
         let left = (options.limit > 0).then_some(options.limit);
-        Scan { client, snapshot, from, options, own, reader, spills, rest, left, fetching: None }
+        Scan {
+            client,
+            snapshot,
+            from,
+            options,
+            own,
+            reader,
+            spills,
+            rest,
+            left,
+            changed_after: Timestamp::ZERO,
+            fetching: None,
+        }
+    }
+
+    /// The scan gives only keys that were written or deleted after `ts`.
+    pub(crate) fn changed_after(self, ts: Timestamp) -> Self {
+        Scan { changed_after: ts, ..self }
     }
 
     /// The next page; `None` at the end.
@@ -133,6 +151,7 @@ impl Scan {
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             own: self.spills.own(),
             passed: Vec::new(),
+            changed_after: self.changed_after.0,
         }
     }
 

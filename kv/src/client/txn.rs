@@ -1,6 +1,7 @@
 //! A transaction as its user sees it: a snapshot to read from, a buffer to write to, and a commit.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, OnceLock,
@@ -17,7 +18,7 @@ use raftstore::Instant;
 use crate::{Error, planted::Planted};
 
 use super::{
-    Client, KnownReads,
+    Client, KnownReads, RoundTrips,
     buffer::{self, Buffer, Own},
     commit::{self, CommitJob, Reads},
     held::{HeldRows, Proof},
@@ -111,6 +112,8 @@ pub struct Txn {
     pub(crate) snapshot: Snapshot,
     /// Of a handle that does not see all of the transaction's writes.
     pub(crate) view: Option<View>,
+    /// Counts the reads and row locks of this handle.
+    pub(crate) trips: Option<RoundTrips>,
 }
 
 pub(crate) struct Inner {
@@ -221,7 +224,15 @@ impl Txn {
             twin,
             _in_use: in_use,
         });
-        Txn { inner, snapshot: Snapshot::at(start_ts), view: None }
+        Txn { inner, snapshot: Snapshot::at(start_ts), view: None, trips: None }
+    }
+
+    /// The same new transaction with an older snapshot.
+    pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
+        if let Some(inner) = Arc::get_mut(&mut self.inner) {
+            inner._in_use = inner.client.inner.in_use.begin(ts);
+        }
+        Txn { snapshot: Snapshot::at(ts), ..self }
     }
 
     /// That commits only if what it has read is then as it was.
@@ -259,7 +270,20 @@ impl Txn {
             return self.clone();
         }
         self.inner.renewed.store(true, Ordering::Relaxed);
-        Txn { inner: self.inner.clone(), snapshot: Snapshot::fresh(), view: None }
+        Txn { inner: self.inner.clone(), snapshot: Snapshot::fresh(), view: None, trips: self.trips.clone() }
+    }
+
+    /// A handle with the same snapshot, whose reads and row locks are counted in `trips`.
+    pub fn counting(&self, trips: &RoundTrips) -> Txn {
+        Txn { trips: Some(trips.clone()), ..self.clone() }
+    }
+
+    /// The client for this handle's reads and row locks.
+    pub(crate) fn asking(&self) -> Cow<'_, Client> {
+        match &self.trips {
+            None => Cow::Borrowed(&self.inner.client),
+            trips => Cow::Owned(Client { trips: trips.clone(), ..self.inner.client.clone() }),
+        }
     }
 
     /// The timestamp of this handle's snapshot.
@@ -310,7 +334,7 @@ impl Txn {
             Own::Gone => Ok(None),
             Own::Unknown => {
                 let read_ts = self.read_ts().await?;
-                self.inner.client.read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
+                self.asking().read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
             }
         }
     }
@@ -320,7 +344,7 @@ impl Txn {
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
-            None if self.read_ts_taken().is_none() && !self.has_spilled() => self.inner.client.read_latest(key).await,
+            None if self.read_ts_taken().is_none() && !self.has_spilled() => self.asking().read_latest(key).await,
             None => self.get(key).await,
         }
     }
@@ -344,7 +368,7 @@ impl Txn {
         }
         let found = match ask.is_empty() {
             true => Vec::new(),
-            false => self.inner.client.read_many(ask, self.at(self.read_ts().await?)).await?,
+            false => self.asking().read_many(ask, self.at(self.read_ts().await?)).await?,
         };
         let stored =
             |key: &Bytes| found.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|at| found[at].value.clone());
@@ -367,7 +391,15 @@ impl Txn {
         let reader = recorded.then(|| self.inner.clone());
         let spills = Spills::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
-        Scan::new(self.inner.client.clone(), snapshot, options, own, reader, spills)
+        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
+    }
+
+    /// The keys in `range` that were written or deleted between the snapshot of `earlier` and this one, without values.
+    ///
+    /// The stores read the whole range. `earlier` must stay open meanwhile: it keeps the deletions from garbage collection.
+    pub async fn changed_since(&self, earlier: &Txn, range: KeyRange) -> Result<Scan, Error> {
+        let scan = self.scan(ScanOptions { range, keys_only: true, ..ScanOptions::default() });
+        Ok(scan.changed_after(earlier.read_ts().await?))
     }
 
     /// Whether writes of this transaction to `range` are held here: then a pushed-down scan would not see them, and the

@@ -288,7 +288,7 @@ fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let or_all = |n: u64| if n == 0 { u64::MAX } else { n };
     let (limit, max_bytes) = (or_all(key(args, "limit")?), or_all(key(args, "bytes")?));
     let seen = seen(args)?;
-    let spec = ScanSpec { read_ts, limit, max_bytes, reverse: key(args, "reverse")? };
+    let spec = ScanSpec { read_ts, limit, max_bytes, reverse: key(args, "reverse")?, changed_after: None };
     let mut lines = Vec::new();
     let (end, _) = scan_page(view, &range, spec, &seen, |key, value| {
         lines.push(format!("{} = {}", text(key), text(value)));

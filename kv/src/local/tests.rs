@@ -79,6 +79,30 @@ async fn scans_cross_regions_in_pages_and_see_own_writes() {
 }
 
 #[tokio::test]
+async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
+    let local = local();
+    write(&local.client, &[("a", "1"), ("b", "1"), ("c", "1"), ("n", "1")]).await;
+    let earlier = local.client.begin().await.unwrap();
+    let txn = local.client.begin().await.unwrap();
+    txn.delete(b("b")).unwrap();
+    txn.lock(b("c")).unwrap();
+    txn.commit(CommitOptions::default()).await.unwrap();
+    write(&local.client, &[("n", "2"), ("z", "1")]).await;
+    let (now, trips) = (local.client.begin().await.unwrap(), crate::RoundTrips::default());
+    write(&local.client, &[("a", "too late")]).await;
+    let (mut scan, mut keys) = (now.changed_since(&earlier, KeyRange::default()).await.unwrap(), Vec::new());
+    while let Some(page) = scan.next_page().await.unwrap() {
+        keys.extend(page.rows.into_iter().map(|(key, _)| key));
+    }
+    assert_eq!(keys, [b("b"), b("n"), b("z")]);
+    for key in ["a", "b", "z"] {
+        read(&now.counting(&trips), key).await;
+    }
+    read(&now, "c").await;
+    assert_eq!((trips.requests(), trips.regions()), (3, 2));
+}
+
+#[tokio::test]
 async fn lost_update_is_refused_and_write_skew_is_allowed() {
     let local = local();
     write(&local.client, &[("a", "1"), ("e", "1")]).await;

@@ -186,7 +186,7 @@ proptest! {
             }
             for (from, to) in [(0, KEYS), (1, 4), (2, 3)] {
                 for (reverse, limit) in [(false, 1), (false, 9), (true, 2), (true, 9)] {
-                    let spec = ScanSpec { read_ts: Timestamp(ts), limit, max_bytes: u64::MAX, reverse };
+                    let spec = ScanSpec { read_ts: Timestamp(ts), limit, max_bytes: u64::MAX, reverse, changed_after: None };
                     let found = scan(&engine, KeyRange::new(key(from), key(to)), spec);
                     prop_assert_eq!(found, expected(&model, from, to, ts, reverse), "scan {}..{} at {}", from, to, ts);
                 }

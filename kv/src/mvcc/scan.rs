@@ -46,6 +46,8 @@ pub struct ScanSpec {
     pub max_bytes: u64,
     /// From the end to the start.
     pub reverse: bool,
+    /// Only keys that were written or deleted after this timestamp; a deleted key has an empty value. Forward scans only.
+    pub changed_after: Option<Timestamp>,
 }
 
 /// How a page ended.
@@ -251,17 +253,18 @@ impl<'a> Versions<'a> {
         }
         let mut steps = 0;
         loop {
-            if self.timestamp()? > self.spec.read_ts {
+            let commit_ts = self.timestamp()?;
+            if commit_ts > self.spec.read_ts {
                 steps += 1;
                 if steps > STEPS_BEFORE_SEEK { self.seek_visible()? } else { self.step()? }
             } else {
                 match self.kind()? {
-                    WriteKind::Put => {
-                        self.visible = true;
+                    WriteKind::Lock => self.step()?,
+                    kind => {
+                        self.visible =
+                            self.spec.changed_after.map_or(kind == WriteKind::Put, |after| commit_ts > after);
                         return Ok(true);
                     }
-                    WriteKind::Delete => return Ok(true),
-                    WriteKind::Lock => self.step()?,
                 }
             }
             if !self.on_key() {
@@ -531,7 +534,8 @@ mod tests {
         for reverse in [false, true] {
             let (mut range, mut found, mut pages) = (KeyRange::new("k", "l"), 0, 0);
             loop {
-                let spec = ScanSpec { read_ts: Timestamp(9), limit: 1000, max_bytes: u64::MAX, reverse };
+                let spec =
+                    ScanSpec { read_ts: Timestamp(9), limit: 1000, max_bytes: u64::MAX, reverse, changed_after: None };
                 let page = scan_page(&*engine.snapshot(), &range, spec, &Seen::default(), |_, _| Ok(())).unwrap();
                 (found, pages) = (found + page.1, pages + 1);
                 match page.0 {
@@ -562,7 +566,8 @@ mod tests {
             let mut range = KeyRange::new("k", "l");
             for page in 0..10 {
                 let spied = Spied { inner: engine.snapshot(), locks: Mutex::default() };
-                let spec = ScanSpec { read_ts: Timestamp(9), limit: 10, max_bytes: u64::MAX, reverse };
+                let spec =
+                    ScanSpec { read_ts: Timestamp(9), limit: 10, max_bytes: u64::MAX, reverse, changed_after: None };
                 let (end, rows) = scan_page(&spied, &range, spec, &Seen::default(), |_, _| Ok(())).unwrap();
                 assert_eq!(rows, 10);
                 let PageEnd::More(border) = end else {

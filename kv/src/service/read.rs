@@ -248,7 +248,8 @@ fn spec(request: &ScanRequest) -> ScanSpec {
         bytes => bytes.min(MAX_PAGE_BYTES),
     };
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
-    ScanSpec { read_ts: Timestamp(request.read_ts), limit, max_bytes, reverse: request.reverse }
+    let changed_after = (request.changed_after > 0).then_some(Timestamp(request.changed_after));
+    ScanSpec { read_ts: Timestamp(request.read_ts), limit, max_bytes, reverse: request.reverse, changed_after }
 }
 
 fn plain_page(snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest, seen: &Seen) -> Result<Reply, Fault> {

@@ -11,7 +11,7 @@ use crate::{
     extensions::base_type,
     fifteen, fold,
     here::Here,
-    json_rows, json_subscripts, lists,
+    json_rows, json_subscripts, lists, locators,
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
@@ -159,6 +159,7 @@ impl Statement {
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
+        locators::put_in(&mut query)?;
         unread::leave_out(&mut query);
         fold::prepare(&mut query);
         once::keep(&mut query);

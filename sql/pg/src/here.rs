@@ -336,16 +336,18 @@ impl rupg_func::Session for Here<'_> {
         let rows = self.tables.and_then(|tables| tables.get(&relation));
         Ok(rows.map(|rows| rows.iter().enumerate().map(numbered).collect()).unwrap_or_default())
     }
-    /// `xmin` and `xmax` are known of PostgreSQL's own tables alone, whose rows are always there. 0A000 for others.
+    /// The rows of system tables are frozen. Other tables have their locators in the place of `xmin`; 0A000 without locators.
     fn table_rows_with_xids(&self, relation: u32) -> Result<Rows> {
-        if !oids::is_system(relation) {
+        let locators = self.tables.and_then(|tables| tables.get(&crate::locators::of_table(relation)));
+        if !oids::is_system(relation) && locators.is_none() {
             let message = "the system columns xmin and xmax are not supported yet";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let mut rows = self.table_rows(relation)?;
-        for row in &mut rows {
+        for (number, row) in rows.iter_mut().enumerate() {
+            let locator = locators.and_then(|all| all.get(number)?.first().cloned());
             let at = row.len().saturating_sub(1);
-            row.splice(at..at, [Value::Oid(FROZEN), Value::Oid(0)]);
+            row.splice(at..at, [locator.unwrap_or(Value::Oid(FROZEN)), Value::Oid(0)]);
         }
         Ok(rows)
     }

@@ -1,7 +1,7 @@
 //! VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT: what they are about.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{Node,  ReindexObjectType};
+use rupg_sql::nodes::{Node, ReindexObjectType};
 
 use crate::parsed::{parse, table_name as name};
 

@@ -119,7 +119,7 @@ fn replacement(function: u32) -> Option<Run> {
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
-pub const SESSIONS: [&str; 50] = [
+pub const SESSIONS: &[&str] = &[
     "col_description",
     "current_setting",
     "format_type",
@@ -135,6 +135,7 @@ pub const SESSIONS: [&str; 50] = [
     "pg_current_xact_id",
     "pg_database_size",
     "pg_encoding_to_char",
+    "pg_export_snapshot",
     "pg_function_is_visible",
     "pg_get_constraintdef",
     "pg_get_expr",
@@ -159,6 +160,8 @@ pub const SESSIONS: [&str; 50] = [
     "pg_sequence_last_value",
     "pg_sleep*",
     "pg_stat_get_*",
+    "pg_stat_reset",
+    "pg_stat_statements_reset",
     "pg_table_*",
     "pg_tablespace_*",
     "pg_terminate_backend",
@@ -265,10 +268,17 @@ pub(crate) fn original(function: u32) -> u32 {
     if is_own(function) { function - OFFSET } else { function }
 }
 
+/// The name of an extension's function that the session answers.
+pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
+    let symbol = builtin::proc_by_oid(function).filter(|_| extensions::is_native(function))?.src;
+    SESSIONS.contains(&symbol).then_some(symbol)
+}
+
 /// It is run through the session.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
-    is_own(function) && matches!(run, None | Some(Run::Session(_))) && !standard::is_one(original(function))
+    let is_asked = matches!(run, None | Some(Run::Session(_))) && !standard::is_one(original(function));
+    (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
 /// Runs one of them: its value, or those of a set.

@@ -13,10 +13,11 @@ use rupg_types::{Value, oid};
 
 use crate::{
     extensions::base_type::{self, keyed},
+    locators,
     oids::is_system,
     statement::Statement,
     system,
-    tree::{Gate, Volatility, behaviour, is_closed},
+    tree::{Gate, Volatility, XMIN, behaviour, is_closed},
     types,
     walk::{clauses, row_checks},
 };
@@ -228,7 +229,8 @@ impl Walk {
     fn column(&self, var: &Var) -> Option<(usize, usize)> {
         let level = self.levels.len().checked_sub(1 + var.levels_up)?;
         let scan = (*self.levels.get(level)?.get(var.relation)?)?;
-        Some((scan, usize::try_from(var.attnum - 1).ok()?))
+        // Only values of type `tid` are alike, so a real `xmin` narrows nothing.
+        Some((scan, if var.attnum == XMIN { locators::COLUMN } else { usize::try_from(var.attnum - 1).ok()? }))
     }
 }
 
@@ -297,7 +299,8 @@ pub(crate) fn is_equality_function(function: u32) -> bool {
 pub(crate) fn alike(left: u32, right: u32) -> bool {
     let integer = |oid| matches!(oid, oid::INT2 | oid::INT4 | oid::INT8);
     let text = |oid| matches!(oid, oid::TEXT | oid::VARCHAR);
-    let exact = matches!(left, oid::UUID | oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::BOOL | oid::BYTEA);
+    let exact =
+        matches!(left, oid::TID | oid::UUID | oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::BOOL | oid::BYTEA);
     (integer(left) && integer(right)) || (text(left) && text(right)) || (exact && left == right)
 }
 

@@ -11,6 +11,7 @@
 
 pub mod index;
 pub mod key;
+pub mod locator;
 pub mod row;
 pub mod table;
 

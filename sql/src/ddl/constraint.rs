@@ -37,8 +37,10 @@ pub struct Alone {
     pub lock_timeout: Option<Duration>,
     /// What ends the statement while it reads and writes many rows.
     pub(crate) guard: Guard,
-    /// Shows the progress of index builds.
+    /// Shows the progress of index builds and copies.
     pub(crate) backend: Arc<crate::session::Backend>,
+    /// Others still write the table, until the statement takes this lock.
+    pub(crate) late_lock: Option<super::rewrite::LateLock>,
 }
 
 impl Alone {

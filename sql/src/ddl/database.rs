@@ -45,7 +45,7 @@ pub async fn run(
             let owner = role::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
-            check_template(all, template.as_deref().unwrap_or("template1"))?;
+            self::template(all, template.as_deref())?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -110,18 +110,11 @@ fn limit_connections(pending: &mut Pending, database: u32, limit: Option<i32>) {
     pending.put_roles(roles);
 }
 
-/// 0A000 for one that has something: its tables would have to be copied.
-fn check_template(all: &CatalogSnapshot, name: &str) -> SqlResult<()> {
-    let Ok(template) = resolve(all, name) else {
-        let message = format!("template database \"{name}\" does not exist");
-        return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message));
-    };
-    let own = all.of_database(template.id);
-    let has_objects = own.objects().any(|object| object.kind != ObjectKind::Database);
-    match has_objects || own.tables().next().is_some() || own.sequences().next().is_some() {
-        true => Err(SqlError::unsupported(format!("a copy of the database {name}, which is not empty,"))),
-        false => Ok(()),
-    }
+/// The database that a new one is a copy of. 3D000.
+pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Database> {
+    let name = name.unwrap_or("template1");
+    let message = format!("template database \"{name}\" does not exist");
+    resolve(catalog, name).map_err(|_| SqlError::new(SqlState::INVALID_CATALOG_NAME, message))
 }
 
 fn ordered_by_bytes(collation: &String) -> SqlError {

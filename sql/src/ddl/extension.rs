@@ -12,7 +12,7 @@ use pg::{
 
 use super::{Pending, constraint, foreign_key, object};
 use crate::{
-    access::Securable,
+    access::{Securable, all_privileges},
     catalog::{
         CatalogSnapshot, Object, ObjectDescriptor, Table, acl,
         descriptor::{PUBLIC_SCHEMA, SpecialIndex},
@@ -163,7 +163,14 @@ async fn create(
             ..new(member, object.kind, &object.name)
         });
     }
+    let views =
+        Vec::from_iter(made.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
     made.into_iter().for_each(|object| pending.put_object(Arc::new(object)));
+    for view in views {
+        let initial = view.initial_protection();
+        let granted = [(initial.owner, all_privileges(view.class)), (acl::PUBLIC, acl::SELECT)];
+        pending.protect(&view, Protection { acl: Some(acl::Acl::of(initial.owner, &granted)), ..initial });
+    }
     Ok(Vec::new())
 }
 

@@ -3,8 +3,8 @@
 //! Names that mean nothing lock nothing: the statement itself says so, or skips them.
 
 use datafusion::sql::sqlparser::ast::{
-    AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, DropBehavior, ObjectName, ObjectType,
-    Statement, TableConstraint,
+    AlterColumnOperation, AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, DropBehavior,
+    Expr, ObjectName, ObjectType, Statement, TableConstraint,
 };
 
 use pg::{TableAction, TableChange};
@@ -46,7 +46,29 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
     locks.found
 }
 
-/// The same of an action that the crate `pg` has read.
+/// The table of a statement that may copy rows while others write them: one ALTER COLUMN TYPE of a table without heirs.
+///
+/// The copy finds rows again by their keys, so a key column may only be cast. A NOT VALID check would refuse old rows that change.
+pub fn online(statement: &Statement, catalog: &CatalogSnapshot) -> Option<u32> {
+    let Statement::AlterTable(alter) = statement else { return None };
+    let [AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { using, .. } }] =
+        &alter.operations[..]
+    else {
+        return None;
+    };
+    let table = Locks { catalog, found: Vec::new() }.table(&alter.name)?;
+    let is_cast = match using {
+        Some(Expr::Cast { expr, .. }) => {
+            matches!(&**expr, Expr::Identifier(name) if folded(name) == folded(column_name))
+        }
+        other => other.is_none(),
+    };
+    let keeps_keys = is_cast || !table.key.contains(&table.position(&folded(column_name))?);
+    let is_checked = table.checks.iter().all(|check| !check.not_valid);
+    (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
+}
+
+/// The locks of an action that the crate `pg` has read.
 pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     let find = |(schema, name): &pg::TableName| catalog.resolve(schema.as_deref(), name).ok();

@@ -52,6 +52,7 @@ pub mod rewrite;
 pub mod role;
 pub mod sequence;
 pub mod special_index;
+pub mod template;
 pub mod truncate;
 pub mod validate;
 

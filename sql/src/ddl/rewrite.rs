@@ -1,23 +1,42 @@
 //! A table's rows in another form: they are copied, changed one by one, to where a new descriptor keeps them.
 //!
-//! The table is locked. The copy is committed in batches under a storage id that nobody knows; the commit of the schema change swaps the
+//! The copy is committed in batches under a storage id that nobody knows; the commit of the schema change swaps the
 //! descriptor, and without one the new storage id is garbage. Indexes are filled with their rows.
+//!
+//! Usually the table is locked first. A single ALTER COLUMN TYPE has a [`LateLock`] instead, and others go on reading and writing:
+//!
+//! ```text
+//!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
+//! ```
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv::{ScanOptions, Txn};
 
 use super::{Pending, check::Check, constraint::Alone, index::not_created};
 use crate::{
-    catalog::{Sequence, Table, TableDescriptor, garbage, store},
+    catalog::{Fence, Sequence, Table, TableDescriptor, garbage, store},
     codec::TableCodec,
-    dml::{BulkWriter, Target, target::contains_null},
+    dml::{
+        BulkWriter, Target,
+        target::{Certainty, Change, contains_null},
+    },
     error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
     gateway::Gateway,
+    planted::Planted,
+    session::Backend,
+    table_locks::{Ask, Mode, TableLocks},
     types::{Datum, FormatSettings},
 };
 
+/// Changed keys of one catch-up, which are held in memory.
+const MAX_CHANGED: usize = 2_000_000;
+/// Rows of one transaction of a catch-up.
+const CATCH_UP_ROWS: usize = 1000;
+/// Catch-ups before the lock at most. Writers may be as fast as the catch-up.
+const MAX_ROUNDS: usize = 4;
 /// Values of a sequence that are drawn at a time.
 const DRAWN: u64 = 1000;
 
@@ -52,6 +71,23 @@ pub struct Rewrite {
     pub what: &'static str,
 }
 
+/// The ACCESS EXCLUSIVE lock that a statement takes when its copy is nearly complete.
+pub struct LateLock {
+    pub(crate) tables: Arc<TableLocks>,
+    pub(crate) fence: Arc<Fence>,
+    pub(crate) txn: Txn,
+    pub(crate) ask: Ask,
+}
+
+impl LateLock {
+    async fn take(&self, table: u32) -> SqlResult<()> {
+        let wanted = (table, Mode::AccessExclusive);
+        self.fence.wants(Some(wanted));
+        self.tables.take(&self.txn, &self.fence, wanted, &self.ask).await?;
+        Ok(())
+    }
+}
+
 /// Copies the rows of `old` and puts the new table into `pending`. 23502, 23505 and 23514 for rows that don't fit.
 pub async fn rewrite(
     gateway: &Arc<Gateway>,
@@ -63,11 +99,20 @@ pub async fn rewrite(
     let reader = alone.reader(gateway, &[old], rewrite.what).await?;
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.storage_id = storage_id;
-    // Every row has all of its columns now.
-    rewrite.new.columns.iter_mut().for_each(|column| column.missing = None);
-    match alone.guard.run(copy(gateway, (old, &reader), &mut rewrite)).await {
+    alone.backend.begins_progress("ALTER TABLE", old.id, 0);
+    let mut copier = Copier::new((gateway, &alone.backend), old, rewrite);
+    let copied = async {
+        copier.copy(&reader).await?;
+        match &alone.late_lock {
+            Some(lock) => copier.follow(reader, lock).await,
+            None => Ok(()),
+        }
+    };
+    let copied = alone.guard.run(Box::pin(copied)).await;
+    alone.late_lock.iter().for_each(|lock| lock.fence.wants(None));
+    match copied {
         Ok(()) => {
-            pending.replace_storage(old.storage_id, Arc::new(rewrite.new));
+            pending.replace_storage(old.storage_id, copier.target.table);
             Ok(())
         }
         Err(error) => {
@@ -77,54 +122,177 @@ pub async fn rewrite(
     }
 }
 
-async fn copy(gateway: &Gateway, (old, reader): (&TableDescriptor, &Txn), rewrite: &mut Rewrite) -> SqlResult<()> {
-    let Rewrite { new, sources, checks, now_us, .. } = rewrite;
-    let client = gateway.client();
-    garbage::note(client, gateway.id(), garbage::Garbage::Storage(new.storage_id)).await?;
-    let from = TableCodec::new(old);
-    let target = Target::new(Arc::new(new.clone()));
-    let mut writer = BulkWriter::new(client.clone(), target.clone());
-    let mut scan = reader.scan(ScanOptions { range: old.rows(), ..Default::default() });
-    let mut drawn: Vec<Vec<i64>> = sources.iter().map(|_| Vec::new()).collect();
-    let settings = FormatSettings { now_us: *now_us, ..FormatSettings::default() };
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            let row = from.decode(&key, &value)?;
-            let mut made = Vec::with_capacity(sources.len());
-            for (source, drawn) in sources.iter().zip(&mut drawn) {
-                made.push(match source {
-                    Source::Column(at) => row[*at].clone(),
-                    Source::Mapped(at, map) => map(&row[*at])?,
-                    Source::Computed(scalar) => {
-                        scalar.eval(&Env { row: &row, params: &[], now_us: *now_us, settings: &settings })?
-                    }
-                    Source::Drawn(sequence) => next_of(client, sequence, drawn).await?,
-                    Source::RowId => Datum::Int8(gateway.row_ids().next().await?),
+/// Copies one table to the storage id of its new descriptor.
+pub(super) struct Copier<'a> {
+    gateway: &'a Gateway,
+    backend: &'a Backend,
+    old: &'a TableDescriptor,
+    from: TableCodec,
+    target: Target,
+    sources: Vec<Source>,
+    checks: Vec<Check>,
+    settings: FormatSettings,
+    /// For each source, the values of its sequence that are not used yet, the next one last.
+    drawn: Vec<Vec<i64>>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(
+        (gateway, backend): (&'a Gateway, &'a Backend),
+        old: &'a TableDescriptor,
+        rewrite: Rewrite,
+    ) -> Self {
+        let Rewrite { mut new, sources, checks, now_us, .. } = rewrite;
+        // Every row has all of its columns now.
+        new.columns.iter_mut().for_each(|column| column.missing = None);
+        let (from, target) = (TableCodec::new(old), Target::new(Arc::new(new)));
+        let (settings, drawn) =
+            (FormatSettings { now_us, ..FormatSettings::default() }, vec![Vec::new(); sources.len()]);
+        Copier { gateway, backend, old, from, target, sources, checks, settings, drawn }
+    }
+
+    /// Copies all rows of a snapshot.
+    pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
+        let client = self.gateway.client();
+        let mut writer = BulkWriter::new(client.clone(), self.target.clone());
+        let (mut scan, mut noted) = (reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() }), false);
+        while let Some(page) = scan.next_page().await? {
+            if !page.rows.is_empty() && !std::mem::replace(&mut noted, true) {
+                self.note().await?;
+            }
+            for (key, value) in &page.rows {
+                let made = self.converted(key, value).await?;
+                let (key, value) = (self.target.codec.key(&made)?, self.target.codec.value(&made)?);
+                writer.push(key, value, &made).await.map_err(not_created)?;
+            }
+            self.backend.progresses(page.rows.len(), 0);
+        }
+        for (source, left) in self.sources.iter().zip(&self.drawn) {
+            // Nobody else knows a sequence that comes with its column: what was drawn and not used is not lost.
+            if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
+                && !sequence.published
+            {
+                store::set_value(client, sequence, *next, false).await?;
+            }
+        }
+        writer.finish().await.map_err(not_created)
+    }
+
+    /// Has the new storage id deleted if this gateway dies. Must precede the first write.
+    async fn note(&self) -> SqlResult<()> {
+        let filled = garbage::Garbage::Storage(self.target.table.storage_id);
+        garbage::note(self.gateway.client(), self.gateway.id(), filled).await
+    }
+
+    /// Brings the copy of the snapshot `copied` up to date, and locks the table on the way.
+    async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
+        self.note().await?;
+        for _ in 0..MAX_ROUNDS {
+            if self.catch_up(&mut copied).await? < CATCH_UP_ROWS {
+                break;
+            }
+        }
+        lock.take(self.old.id).await?;
+        if !self.gateway.plant().has(Planted::SkipLastCatchUp) {
+            self.catch_up(&mut copied).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the copy from the snapshot `copied` to a new one. Returns how many keys have changed.
+    async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
+        let client = self.gateway.client();
+        let (now, mut keys) = (client.begin().await?, Vec::new());
+        let mut scan = now.changed_since(copied, self.old.rows()).await?;
+        while let Some(page) = scan.next_page().await? {
+            keys.extend(page.rows.into_iter().map(|(key, _)| key));
+            if keys.len() > MAX_CHANGED {
+                let message = format!("too many rows of \"{}\" changed while the table was copied", self.old.name);
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                    .with_hint("In a transaction block the statement locks the table first."));
+            }
+        }
+        // All old rows go before any new row comes, because rows may have traded unique values.
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
+            let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+            let (txn, mut gone) = (client.begin().await?, Vec::new());
+            for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
+                let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
+                gone.push(Change {
+                    old_key: key.clone(),
+                    old: Vec::new(),
+                    row: self.target.codec.decode(key, &value)?,
                 });
             }
-            if let Some(at) =
-                new.columns.iter().zip(&made).position(|(column, value)| !column.nullable && value.is_null())
-            {
-                return Err(contains_null(new, at));
-            }
-            for check in checks.iter() {
-                if !check.holds(&made)? {
-                    return Err(violated(new, &check.name));
+            self.target.delete(&txn, &gone, Certainty::AtCommit).await?;
+            commit(&txn).await?;
+        }
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let mut rows = Vec::new();
+            for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
+                if let Some(value) = value {
+                    rows.push(self.converted(key, &value).await?);
                 }
             }
-            let (key, value) = (target.codec.key(&made)?, target.codec.value(&made)?);
-            writer.push(key, value, &made).await.map_err(not_created)?;
+            let txn = client.begin().await?;
+            self.target.insert(&txn, &rows, Certainty::Read).await.map_err(not_created)?;
+            commit(&txn).await?;
+        }
+        *copied = now;
+        Ok(keys.len())
+    }
+
+    /// The key of an old row's copy. The new key must depend on the old key alone.
+    fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
+        let row = self.from.decode_key(old_key)?;
+        let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));
+        self.target.codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
+    }
+
+    fn computed(&self, source: &Source, row: &[Datum]) -> SqlResult<Datum> {
+        match source {
+            Source::Column(at) => Ok(row[*at].clone()),
+            Source::Mapped(at, map) => map(&row[*at]),
+            Source::Computed(scalar) => {
+                scalar.eval(&Env { row, params: &[], now_us: self.settings.now_us, settings: &self.settings })
+            }
+            Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
         }
     }
-    for (source, left) in sources.iter().zip(drawn) {
-        // Nobody else knows a sequence that comes with its column: what was drawn and not used is not lost.
-        if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
-            && !sequence.published
+
+    /// The new form of a stored row. 23502, 23514.
+    async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+        for (at, source) in self.sources.iter().enumerate() {
+            made.push(match source {
+                Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
+                Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
+                source => self.computed(source, &row)?,
+            });
+        }
+        let new = &self.target.table;
+        if let Some(at) = new.columns.iter().zip(&made).position(|(column, value)| !column.nullable && value.is_null())
         {
-            store::set_value(client, sequence, *next, false).await?;
+            return Err(contains_null(new, at));
         }
+        for check in &self.checks {
+            if !check.holds(&made)? {
+                return Err(violated(new, &check.name));
+            }
+        }
+        Ok(made)
     }
-    writer.finish().await.map_err(not_created)
+}
+
+/// A lost answer leaves the copy in doubt, and not the statement: that is 40001.
+async fn commit(txn: &Txn) -> SqlResult<()> {
+    store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
+        error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
+            SqlError::serialization(error.message.clone())
+        }
+        error => error,
+    })
 }
 
 async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {

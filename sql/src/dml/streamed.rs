@@ -25,6 +25,7 @@ use super::{
     target::Change as RowChange,
 };
 use crate::{
+    counters::Counter,
     error::{SqlError, SqlResult, SqlState},
     query::{Rows, binder::Plan},
     reader::Reader,
@@ -99,6 +100,7 @@ impl Streamed<'_> {
                 add_new(batch, target, work, &mut rows).await?;
             }
             target.insert(self.txn(), &rows, certainty).await?;
+            work.reader.wrote(Counter::Inserted, &target.table, rows.len());
             work.settle_some(&target.table, Some(&rows), &mut later).await?;
             count += rows.len();
             if last {
@@ -160,6 +162,7 @@ impl Streamed<'_> {
                 Some(_) => target.update(self.txn(), &changes, certainty, work.plant).await?,
                 None => target.delete(self.txn(), &changes, certainty).await?,
             }
+            work.reader.wrote(assigned.map_or(Counter::Deleted, |_| Counter::Updated), &target.table, changes.len());
             count += changes.len();
             if last {
                 return Ok(Some(count));

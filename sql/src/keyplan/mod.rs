@@ -21,6 +21,7 @@ use crate::{
     codec::IndexCodec,
     dml::{Projection, Target},
     eval::Scalar,
+    query::catalog::oids,
     statement::row_lock::RowLockClause,
 };
 
@@ -54,6 +55,10 @@ impl KeyPlan {
             KeyPlan::Insert(_) => return None,
         };
         self.target().indexes.get(selection.index?)
+    }
+    /// The oid of the index that the plan reads: a secondary index, or the primary key's.
+    pub fn scanned(&self) -> u32 {
+        self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| oids::of(index.descriptor.id))
     }
     /// The result's columns.
     pub fn projection(&self) -> Option<&Projection> {

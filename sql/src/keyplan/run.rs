@@ -14,6 +14,7 @@ use super::{
 use crate::{
     catalog::Sequence,
     codec::TableCodec,
+    counters::Counter,
     dml::{Pair, Projection, Target, target::Change},
     error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
@@ -150,6 +151,7 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
     let KeyPlan::Read(read) = &**plan else { return Err(SqlError::internal("a writing plan was run as a read")) };
     let env = work.env(&[]);
     let limit = limit(read, &env)?;
+    work.reader.count(Counter::Scans, plan.scanned(), 1);
     let txn = work.reader.txn(read.target.table.storage_id);
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
         let keys = row_keys(points, &read.selection, &read.target, txn, &env).await?;
@@ -296,7 +298,10 @@ impl RangeScan {
 pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     match plan {
         KeyPlan::Insert(plan) => insert(plan, work).await,
-        KeyPlan::Modify(plan) => modify(plan, work).await,
+        KeyPlan::Modify(modified) => {
+            work.reader.count(Counter::Scans, plan.scanned(), 1);
+            modify(modified, work).await
+        }
         KeyPlan::Read(_) => Err(SqlError::internal("a reading plan was run as a write")),
     }
 }
@@ -315,6 +320,7 @@ async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
     }
     let txn = work.reader.txn(plan.target.table.storage_id);
     plan.target.insert(txn, &rows, work.certainty(plan.target.table.storage_id)).await?;
+    work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.settle(&plan.target.table, || Pair::inserted(&rows)).await?;
     give_back(plan.returning.as_ref(), &rows, work)
 }
@@ -377,9 +383,11 @@ async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     }
     if plan.assignments.is_some() {
         target.update(txn, &changes, work.certainty(target.table.storage_id), work.plant).await?;
+        work.reader.wrote(Counter::Updated, &target.table, changes.len());
         work.settle(&target.table, || Pair::updated(&changes)).await?;
     } else {
         target.delete(txn, &changes, work.certainty(target.table.storage_id)).await?;
+        work.reader.wrote(Counter::Deleted, &target.table, changes.len());
         work.settle(&target.table, || Pair::deleted(&changes)).await?;
     }
     let rows: Vec<Vec<Datum>> = changes.into_iter().map(|change| change.row).collect();

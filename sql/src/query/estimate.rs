@@ -119,7 +119,8 @@ impl Estimate {
         })
     }
 
-    fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
+    /// The rows of a scan that meet these conditions.
+    pub fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
         let provider = source_as_provider(&scan.source).ok()?;
         let Some(source) = provider.downcast_ref::<RegionTable>() else {
             return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });

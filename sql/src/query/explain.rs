@@ -12,16 +12,18 @@
 //! ```
 
 use std::{
+    borrow::Cow,
     fmt,
     sync::{Arc, LazyLock},
 };
 
-use datafusion::physical_plan::{ExecutionPlan, displayable};
+use datafusion::physical_plan::ExecutionPlan;
 use proto::{KeyRange, keyspace::split_prefix};
 use regex::Regex;
 
 use super::{
     binder::Plan,
+    profile::{self, Line},
     scan::{
         bounds::{Compiled, Spans},
         exec::RegionScan,
@@ -43,15 +45,16 @@ static HOLES: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(\$\w+)\(\)").expe
 const SHOWN_SPANS: usize = 8;
 
 /// The lines of `EXPLAIN statement` for one that runs over columns; `write` says what it does to which table.
-pub async fn explain_columns(plan: &Plan, client: &kv::Client, write: Option<String>) -> SqlResult<Vec<String>> {
+pub async fn explain_columns(plan: &Plan, client: &kv::Client, write: Option<String>) -> SqlResult<Vec<Line>> {
     let root = plan.physical().await?;
-    let tree = displayable(root.as_ref()).indent(false).to_string();
-    let indent = if write.is_some() { "  " } else { "" };
-    let mut lines: Vec<String> = write.into_iter().collect();
-    // A hole is a function without arguments; people know it as its placeholder.
-    lines.extend(tree.lines().map(|line| format!("{indent}{}", HOLES.replace_all(line, "$1"))));
-    lines.extend(access_paths(&root, client).await?);
-    Ok(lines)
+    let nodes = profile::nodes(&root, &plan.estimates(), usize::from(write.is_some()), false);
+    let paths = access_paths(&root, client).await?.into_iter().map(Line::new);
+    Ok(write.map(Line::new).into_iter().chain(nodes).chain(paths).collect())
+}
+
+/// A hole is a function without arguments; people know it as its placeholder.
+pub(super) fn without_holes(text: &str) -> Cow<'_, str> {
+    HOLES.replace_all(text, "$1")
 }
 
 /// The keys and the regions that each scan of a plan reads.

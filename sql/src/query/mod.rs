@@ -17,6 +17,7 @@ pub mod catalog;
 pub mod cluster;
 pub mod engine;
 pub mod estimate;
+mod expected;
 pub mod explain;
 pub mod failure;
 pub mod join_order;

@@ -113,6 +113,29 @@ pub fn shape(sql: &str) -> Option<Shape> {
     Some(shape)
 }
 
+/// The statement with further parameters in the place of its literals, as `pg_stat_statements` shows it.
+pub fn with_parameters(sql: &str) -> String {
+    let (mut scanner, mut literals, mut number) = (Scanner { bytes: sql.as_bytes(), at: 0 }, Vec::new(), 0_u64);
+    loop {
+        match scanner.next() {
+            Some(Some(token)) if token.literal.is_some() => literals.push(token),
+            Some(Some(token)) => {
+                let parameter =
+                    sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
+                number = number.max(parameter.unwrap_or(0).into());
+            }
+            None if scanner.peek(0) == b'?' => scanner.at += 1,
+            _ => break,
+        }
+    }
+    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    for (number, literal) in (number + 1..).zip(literals) {
+        text.extend([&sql[copied..literal.start], "$", &number.to_string()]);
+        copied = literal.end;
+    }
+    text + &sql[copied..]
+}
+
 /// How a plan depends on one literal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Slot {

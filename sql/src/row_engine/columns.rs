@@ -115,7 +115,7 @@ pub async fn explained(
     (settings, now_us): (&FormatSettings, i64),
     (backend, clock, client): (&Arc<Backend>, &Arc<dyn kv::Clock>, &kv::Client),
     statistics: &Statistics,
-) -> SqlResult<Vec<String>> {
+) -> SqlResult<Vec<query::profile::Line>> {
     let [part @ Part { apart: false, .. }] = &plan.parts[..] else { return Err(refused()) };
     if plan.calls || reads_system(plan) || !part.statement.is_plain() {
         return Err(refused());

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use pg::{TriggerScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
@@ -32,8 +32,6 @@ pub struct SessionHost {
     pub draws: AtomicU64,
     /// Whom notices are for.
     pub backend: Arc<Backend>,
-    /// Where what waits is waited for.
-    pub runtime: tokio::runtime::Handle,
     /// The statement was given up.
     pub stopped: Arc<AtomicBool>,
     /// To the session's task, which runs what functions ask for.
@@ -120,6 +118,8 @@ pub enum Ask {
         /// With the beginning of the next transaction.
         reply: Reply<(pg::Done, i64)>,
     },
+    /// Work that waits for the stores. The session's task polls it.
+    Await(BoxFuture<'static, SqlResult<i64>>, Reply<i64>),
     /// A block begins that catches errors.
     BeginBlock(Reply<()>),
     /// It ends.
@@ -179,6 +179,13 @@ impl SessionHost {
         *self.catalog.lock() = catalog;
         result
     }
+    /// Most values of a sequence are reserved already, and need no change of thread.
+    fn drawn(&self, mut work: BoxFuture<'static, SqlResult<i64>>) -> pg::Result<i64> {
+        match (&mut work).now_or_never() {
+            Some(value) => value.map_err(outside),
+            None => self.wait(|reply| Ask::Await(work, reply)),
+        }
+    }
     fn sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
         let catalog = self.catalog.lock();
         let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
@@ -205,7 +212,8 @@ impl pg::Host for SessionHost {
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         let sequence = self.sequence(schema, sequence, SequenceUse::Next(&self.written))?;
         let calls = self.draws.fetch_add(1, Ordering::Relaxed);
-        self.runtime.block_on(self.sequences.next_of_many(&sequence, calls)).map_err(outside)
+        let sequences = Arc::clone(&self.sequences);
+        self.drawn(async move { sequences.next_of_many(&sequence, calls).await }.boxed())
     }
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
         let value = match sequence {
@@ -216,7 +224,8 @@ impl pg::Host for SessionHost {
     }
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         let sequence = self.sequence(schema, sequence, SequenceUse::Set)?;
-        self.runtime.block_on(self.sequences.set(&sequence, value, called)).map_err(outside)
+        let sequences = Arc::clone(&self.sequences);
+        self.drawn(async move { sequences.set(&sequence, value, called).await }.boxed())
     }
     fn interrupted(&self) -> pg::Result<()> {
         match self.stopped.load(Ordering::Relaxed) {

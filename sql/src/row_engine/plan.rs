@@ -78,6 +78,8 @@ pub struct Part {
     pub change: Option<RowChange>,
     /// It sees what the parts before it have written: a statement of a rule begins with it.
     pub apart: bool,
+    /// It reads `ctid`.
+    pub reads_locators: bool,
 }
 
 /// A write.
@@ -278,7 +280,8 @@ impl RowPlan {
                 .filter(|write| !write.instead)
                 .map(|write| RowChange::new(write, &tables, &families))
                 .transpose()?;
-            parts.push(Part { scans: statement.scans(), statement, change, apart: false });
+            let (scans, reads_locators) = (statement.scans(), statement.reads_locators());
+            parts.push(Part { scans, statement, change, apart: false, reads_locators });
         }
         Ok(RowPlan {
             told: Told { part: Some(parts.len() - 1), kind, ..Told::default() },

@@ -5,13 +5,13 @@
 //! Of tables that are joined the one with such a condition is read first, and its rows say which of the others' count.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
 use bytes::Bytes;
 use kv::ScanOptions;
-use pg::{Scan, Source, Value, probes::Probe};
+use pg::{Scan, Source, Value, locators, probes::Probe};
 
 use super::{
     MAX_BYTES, is_limit,
@@ -20,12 +20,16 @@ use super::{
 };
 use crate::{
     catalog::{CatalogSnapshot, Table},
-    codec::TableCodec,
+    codec::{
+        TableCodec,
+        locator::{self, Locator},
+    },
+    counters::Counter,
     dml::special_indexes,
     error::{SqlError, SqlResult, SqlState},
     keyplan::{KeyPlan, compile, run as keyrun},
     name::quoted,
-    query::profile::ROW_ENGINE,
+    query::{catalog::oids, profile::ROW_ENGINE},
     statement::{Command, parse_one},
     types::{Datum, PgType, values},
     work::Work,
@@ -205,10 +209,17 @@ impl Reading<'_> {
             self.tables.entry(oid).or_default();
             return Ok(Vec::new());
         }
+        let (located, conditions): (Vec<_>, Vec<_>) =
+            conditions.into_iter().partition(|(at, _)| *at == locators::COLUMN);
         let lookup = lookup((self.table(scan.table).unwrap_or(&table), &table), probes, &conditions);
-        let profile = self.work.reader.profile().map(|profile| (profile, profile.now()));
-        let (rows, by) = self.fewest(&table, &conditions, lookup.as_ref()).await?;
-        profile.into_iter().for_each(|(profile, began)| profile.read(line(&table, by.as_deref()), rows.len(), began));
+        let profile = self.work.reader.profile().map(|profile| (profile, profile.begin()));
+        let counted = profile.as_ref().map(|(_, read)| self.work.reading(self.work.reader.counting(&read.trips)));
+        let work = counted.as_ref().unwrap_or(self.work);
+        let (rows, by) = match located.iter().find_map(|(_, tids)| located_keys(&table, tids)) {
+            Some(keys) => (by_keys(&table, keys, work).await?, Some("ctid".to_owned())),
+            None => self.fewest((&table, work), &conditions, lookup.as_ref()).await?,
+        };
+        profile.into_iter().for_each(|(profile, read)| profile.read(line(&table, by.as_deref()), rows.len(), read));
         let all = by.is_none();
         let read = self.tables.entry(oid).or_default();
         read.all |= all;
@@ -220,25 +231,27 @@ impl Reading<'_> {
     /// Reads by a key plan if its rows are few, else by the lookup, else by the key plan, else all rows. Also says by what.
     async fn fewest(
         &mut self,
-        table: &Table,
+        (table, work): (&Table, &Work<'_>),
         conditions: &[Condition],
         lookup: Option<&Lookup>,
     ) -> SqlResult<(Vec<Found>, Option<String>)> {
         let (catalog, by_key) =
             (&self.plan.catalog, || Some(column_names(table, conditions.iter().map(|(at, _)| *at))));
         if let Some(lookup) = lookup {
-            match narrow(table, conditions, catalog, (self.work, &mut { FEW_BYTES })).await {
+            match narrow(table, conditions, catalog, (work, &mut { FEW_BYTES })).await {
                 Ok(Some(rows)) => return Ok((rows, by_key())),
                 Err(error) if !is_limit(&error) => return Err(error),
                 _ => {}
             }
-            if let Some(rows) = lookup.rows(table, self.work.reader.txn(table.storage_id)).await? {
+            if let Some(rows) = lookup.rows(table, work.reader.txn(table.storage_id)).await? {
+                let used = oids::indexes(table).filter(|(_, name)| lookup.indexes().contains(name.as_str()));
+                used.for_each(|(oid, _)| work.reader.count(Counter::Scans, oid, 1));
                 return Ok((rows, Some(index_names(lookup))));
             }
         }
-        match narrow(table, conditions, catalog, (self.work, &mut self.left)).await? {
+        match narrow(table, conditions, catalog, (work, &mut self.left)).await? {
             Some(rows) => Ok((rows, by_key())),
-            None => Ok((whole(table, self.work, &mut self.left).await?, None)),
+            None => Ok((whole(table, work, &mut self.left).await?, None)),
         }
     }
 }
@@ -272,7 +285,8 @@ fn lookup((named, member): (&Table, &Table), probes: &Probes, conditions: &[Cond
 }
 
 fn column_names(table: &Table, places: impl Iterator<Item = usize>) -> String {
-    Vec::from_iter(places.filter_map(|at| table.visible().nth(at)).map(|(_, column)| column.name.as_str())).join(", ")
+    Vec::from_iter(places.map(|at| table.visible().nth(at).map_or("ctid", |(_, column)| column.name.as_str())))
+        .join(", ")
 }
 
 fn index_names(lookup: &Lookup) -> String {
@@ -373,10 +387,36 @@ async fn read_by(plan: &Arc<KeyPlan>, work: &Work<'_>, left: &mut usize) -> SqlR
     Ok(datums)
 }
 
+/// The keys of the rows with these locators; `None` if some locator does not say its key.
+fn located_keys(table: &Table, tids: &[(PgType, Datum)]) -> Option<Vec<Bytes>> {
+    let key = |(_, tid): &(PgType, Datum)| match tid {
+        Datum::Other(tid) => Locator::decode(tid)?.key(table),
+        _ => None,
+    };
+    tids.iter().map(key).collect()
+}
+
+async fn by_keys(table: &Table, keys: Vec<Bytes>, work: &Work<'_>) -> SqlResult<Vec<Found>> {
+    let (codec, values) = (TableCodec::new(table), work.reader.txn(table.storage_id).get_many(&keys).await?);
+    let stored = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
+    stored.map(|(key, value)| Ok(Found { row: codec.decode(&key, &value)?, key })).collect()
+}
+
+/// The `ctid` of each row. 54000 when two rows have the same.
+pub fn locators(table: &Table, rows: &[Found]) -> SqlResult<pg::Rows> {
+    let (codec, mut seen) = (TableCodec::new(table), HashSet::new());
+    let one = |found: &Found| {
+        let locator = Locator::of(&codec, &Vec::from_iter(table.key.iter().map(|at| found.row[*at].clone())))?;
+        if seen.insert(locator) { Ok(vec![locator.value()]) } else { Err(locator::ambiguous()) }
+    };
+    rows.iter().map(one).collect()
+}
+
 /// All rows of a table. 54000 when there are more than may be read.
 async fn whole(table: &Table, work: &Work<'_>, left: &mut usize) -> SqlResult<Vec<Found>> {
     let codec = TableCodec::new(table);
     let options = ScanOptions { range: table.rows(), ..ScanOptions::default() };
+    work.reader.count(Counter::Scans, oids::of(table.id), 1);
     let mut scan = work.reader.txn(table.storage_id).scan(options);
     let mut found = Vec::new();
     while let Some(page) = scan.next_page().await? {

@@ -17,11 +17,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::Either;
 use parking_lot::Mutex;
 use pg::{RowCheck, Value};
 use tokio::{
     runtime::RuntimeFlavor,
     sync::{Semaphore, SemaphorePermit, mpsc, oneshot},
+    task::unconstrained,
 };
 
 use super::{
@@ -192,7 +194,6 @@ impl<'s> Run<'s> {
             sequences: Arc::clone(work.sequences),
             draws: 0.into(),
             backend: Arc::clone(backend),
-            runtime: tokio::runtime::Handle::current(),
             stopped: Arc::clone(&stopped),
             ask,
             within: within.clone(),
@@ -324,8 +325,12 @@ impl<'s> Run<'s> {
             found.values_mut().for_each(|rows| rows.retain(|row| !left_out.contains(&row.key)));
         }
         let mut values = HashMap::new();
+        let reads_locators = self.plan.parts.iter().any(|part| part.reads_locators);
         for (oid, table) in &self.plan.tables {
             let rows = found.get(oid).map(Vec::as_slice).unwrap_or_default();
+            if reads_locators {
+                values.insert(pg::locators::of_table(*oid), read::locators(table, rows)?);
+            }
             let rows = rows.iter().map(|found| read::visible(table, &found.row)).collect::<SqlResult<_>>()?;
             values.insert(*oid, rows);
         }
@@ -390,7 +395,7 @@ impl<'s> Run<'s> {
             return Ok(compute(&plan.parts[at], &shared)?);
         }
         let stopped = Arc::clone(&self.stopped);
-        #[allow(clippy::disallowed_methods, reason = "no statement of the simulator comes here")]
+        #[allow(clippy::disallowed_methods, reason = "the simulator stands still while the thread computes")]
         let mut computed = tokio::task::spawn_blocking(move || {
             let computed = memory::bounded(Some(stopped), || compute(&plan.parts[at], &shared));
             // Before anybody hears of the end.
@@ -400,10 +405,17 @@ impl<'s> Run<'s> {
         let mut asks = self.asks.lock().await;
         let (asks, caller) = &mut *asks;
         let computed = loop {
-            tokio::select! {
-                biased;
-                Some(ask) = asks.recv() => caller.answer(ask).await,
-                computed = &mut computed => break computed,
+            let next = async {
+                tokio::select! {
+                    biased;
+                    Some(ask) = asks.recv() => Either::Left(ask),
+                    computed = &mut computed => Either::Right(computed),
+                }
+            };
+            // The simulator and the thread take turns, so a seed repeats.
+            match if one_thread { futures::executor::block_on(unconstrained(next)) } else { next.await } {
+                Either::Left(ask) => caller.answer(ask).await,
+                Either::Right(computed) => break computed,
             }
         };
         let computed = computed.map_err(|_| SqlError::internal("a function failed in a way that it must not"))?;

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     catalog::Table,
+    counters::Counter,
     dml::{
         Pair, Target,
         conflict::{self, Arbiters},
@@ -121,6 +122,8 @@ pub(super) async fn replace(
                 target.update(txn, &changes, certainty, work.plant).await?;
             }
         }
+        let counter = if triggers.kind == WriteKind::Delete { Counter::Deleted } else { Counter::Updated };
+        work.reader.wrote(counter, &target.table, changes.len());
         kept.extend(written);
         changed.extend(changes);
     }
@@ -206,6 +209,7 @@ pub(super) async fn insert(
         if change.conflict.is_none() {
             let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
             target.insert(txn, &rows[first..], certainty).await?;
+            work.reader.wrote(Counter::Inserted, &target.table, rows.len() - first);
         }
     }
     if let Some((by, updates)) = &change.conflict {
@@ -286,6 +290,8 @@ async fn upsert(
     let fresh: Vec<Vec<Datum>> = resolved.fresh().cloned().collect();
     let pairs = work.links.as_ref().map(|_| resolved.pairs());
     let rows = resolved.write(target, by, txn, certainty, work.plant).await?;
+    work.reader.wrote(Counter::Inserted, &target.table, fresh.len());
+    work.reader.wrote(Counter::Updated, &target.table, rows.len() - fresh.len());
     settle(run, target, work, || pairs.unwrap_or_default()).await?;
     of_update.after(|| Ok(after))?;
     triggers.after_rows(&fresh)?;

@@ -12,7 +12,6 @@ use crate::{
     advisory::{Ask, Name, Scope},
     catalog::store,
     error::{Severity, SqlError, SqlResult, SqlState},
-    query::catalog::functions,
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 
@@ -66,10 +65,14 @@ impl Session {
                 }
                 Ok(void())
             }
-            functions::SESSIONS => {
-                let gateways = self.gateway.client().gateways().await?;
-                Ok(Datum::Int4(gateways.iter().map(|(_, gateway)| gateway.sessions.len() as i32).sum()))
+            "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
+            "pg_stat_reset" | "pg_stat_statements_reset" => {
+                self.reset_statistics(name, arguments).await.map(|()| void())
             }
+            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => match arguments {
+                [Datum::Oid(oid)] => self.statistic(what, *oid).await,
+                _ => Ok(Datum::Null),
+            },
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }

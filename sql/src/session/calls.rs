@@ -54,6 +54,10 @@ impl Caller for Session {
                     let ended = self.end_in_procedure(commit, chain, &within).await;
                     self.reply(reply, ended.map(|done| (done, self.facts().transaction_start)));
                 }
+                Ask::Await(work, reply) => {
+                    let value = work.await;
+                    self.reply(reply, value);
+                }
                 Ask::BeginBlock(reply) => {
                     let name = self.next_block();
                     let begun = self.place_savepoint(name).await;

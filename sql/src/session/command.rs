@@ -24,7 +24,7 @@ use crate::{
     ddl::{
         Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
         drop_table, family, foreign_key, heirs, index, label::Relabel, locks, materialized, missing, object, owner,
-        policy, role, sequence, truncate,
+        policy, rewrite::LateLock, role, sequence, truncate,
     },
     dml::Isolation,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -94,6 +94,9 @@ impl Session {
             Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
             Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
             Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
+            Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
+                Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
+            }
             Statement::Set(set) => self.set(set, single),
             Statement::Reset(reset) => {
                 match &reset.reset {
@@ -506,6 +509,27 @@ impl Session {
 
     /// Checks that the session may run a schema change, and takes its locks.
     pub(super) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.admit_change(statement).await?;
+        self.lock_changed(&statement).await
+    }
+
+    /// The same for a single statement, which may leave its strongest lock for later.
+    async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
+        self.admit_change(statement).await?;
+        if let SchemaStatement::Sql(sql) = statement {
+            let table =
+                |catalog: &_| Vec::from_iter(locks::online(sql, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
+            self.lock_for("ALTER TABLE", table).await?;
+            if locks::online(sql, &self.snapshot()).is_some() {
+                let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
+                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(&sql.to_string()) }));
+            }
+        }
+        self.lock_changed(&statement).await.map(|()| None)
+    }
+
+    /// 25006 and 42501.
+    async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let open = self.open(false)?;
         if open.read_only {
@@ -514,8 +538,7 @@ impl Session {
                 "cannot change the schema in a read-only transaction",
             ));
         }
-        statement.authorize(&self.snapshot())?;
-        self.lock_changed(&statement).await
+        statement.authorize(&self.snapshot())
     }
 
     pub(super) async fn change_schema(
@@ -523,7 +546,10 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<&'static str> {
-        self.begin_change(statement).await?;
+        let late_lock = match single {
+            true => self.begin_online(statement).await?,
+            false => self.begin_change(statement).await.map(|()| None)?,
+        };
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
@@ -535,6 +561,7 @@ impl Session {
             lock_timeout: self.lock_timeout(),
             guard: self.guard(),
             backend: Arc::clone(&self.backend),
+            late_lock,
         };
         let open = self.open(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
@@ -553,6 +580,16 @@ impl Session {
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
         authorize::defaults(&before, &pending)?;
+        self.keep_changes(&before, pending, tag)?;
+        if alone.late_lock.is_some() {
+            // A change that copies no rows has not taken the lock yet.
+            self.lock_changed(&statement).await?;
+        }
+        Ok(tag)
+    }
+
+    /// Makes a statement's changes those of the transaction. 55006 for a table whose deferred triggers have not fired.
+    fn keep_changes(&mut self, before: &CatalogSnapshot, pending: Pending, tag: &str) -> SqlResult<()> {
         self.schema_changes += 1;
         let open = self.open(false)?;
         // The rows of a deferred trigger have the columns that their table has now.
@@ -576,7 +613,7 @@ impl Session {
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
         }
-        Ok(tag)
+        Ok(())
     }
 
     /// Makes a statement's changes in `pending`. Returns the command tag.

@@ -27,6 +27,7 @@ use crate::{
     access::SequenceUse,
     catalog::{CatalogSnapshot, Entered, Sequence, Table, acl, garbage},
     copy::{Input, RowWriter, columns_of},
+    counters::Counter,
     dml::{BulkWriter, Certainty, Integrity, Target, foreign::Later},
     error::{SqlError, SqlResult, SqlState},
     eval::cast,
@@ -478,6 +479,7 @@ impl Session {
             }
             _ => self.copy_buffer(&copy.target, &rows, copy.single).await?,
         }
+        self.gateway.counters().add(Counter::Inserted, pg::oids::oid_of(copy.target.table.id), rows.len() as u64);
         let bulk = matches!(copy.sink, Sink::Bulk(_));
         let checked =
             if bulk { !copy.target.table.foreign_keys.is_empty() } else { copy.target.table.checks_new_rows() };
@@ -540,7 +542,6 @@ impl Session {
         let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
         let done = self.copy_end(&mut copy).await;
         let (count, single) = (copy.count, copy.single);
-        self.gateway.statistics().changed(copy.target.table.id, count);
         self.copied(copy, done)?;
         self.copy_in = None;
         if single {

@@ -48,6 +48,7 @@ impl Session {
                 times.extend(explain.analyze.then(|| ("Execution Time", clock.now().since(planned))));
             }
             lines.iter_mut().filter(|_| !explain.timing).for_each(|line| line.time = None);
+            lines.iter_mut().filter(|_| !explain.costs).for_each(|line| line.estimate = None);
             if single {
                 self.commit().await?;
             }
@@ -78,9 +79,10 @@ impl Session {
                     let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
                     let over_columns =
                         row_engine::explained(plan, (&settings, now_us), around, self.gateway.statistics()).await;
-                    over_columns.or_else(|error| {
-                        if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED { Ok(lines) } else { Err(error) }
-                    })?
+                    match over_columns {
+                        Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => lines,
+                        other => return other,
+                    }
                 }
             },
             _ => return Err(SqlError::unsupported("EXPLAIN of such a statement")),
@@ -115,6 +117,7 @@ impl Session {
         }
         if let Some(top) = lines.first_mut() {
             (top.rows, top.time) = (tag.rsplit(' ').next().and_then(|count| count.parse().ok()), Some(time));
+            top.trips = Some(profile.trips().clone());
         }
         Ok(lines)
     }

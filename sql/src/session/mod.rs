@@ -38,6 +38,7 @@ mod constraints;
 mod copy;
 mod create_as;
 mod create_like;
+mod cumulative;
 mod cursor;
 mod explain;
 mod extended;
@@ -55,6 +56,7 @@ pub(crate) mod search_path;
 pub mod settings;
 pub(crate) mod simple;
 mod sizes;
+mod snapshots;
 mod staging;
 mod start_options;
 pub mod step;
@@ -171,6 +173,7 @@ impl Session {
             cursors: Default::default(),
             procedure_catalog: None,
             profile: None,
+            cumulative: None,
         };
         let mut session = Session {
             gateway,

@@ -54,6 +54,8 @@ pub(super) struct Portal {
     pub hold: Hold,
     /// What a cursor's query reads through: as it was at DECLARE.
     pub reader: Option<Box<Reader>>,
+    /// When the statement started, if statements are counted.
+    pub started: Option<kv::Instant>,
 }
 
 /// WITH HOLD.
@@ -87,6 +89,7 @@ impl Portal {
             rows: None,
             hold: Hold::No,
             reader: None,
+            started: None,
         }
     }
     /// The result's columns with the formats the client asked for.

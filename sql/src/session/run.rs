@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     catalog::{CatalogSnapshot, Entered},
+    counters::{Counter, statements},
     dml::{Isolation, Links, RowLocking, locking},
     error::{SqlError, SqlResult, SqlState},
     keyplan::{KeyPlan, run as keyrun},
@@ -104,6 +105,7 @@ impl Session {
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.procedure_catalog = None;
+        self.transaction.cumulative = None;
         self.deadline =
             self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
@@ -114,6 +116,7 @@ impl Session {
         if !portal.plan.ends_transaction() {
             self.transaction.check()?;
         }
+        portal.started = statements::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Rows(_)) {
             return self.rows(portal, last).await;
         }
@@ -357,7 +360,9 @@ impl Session {
             }
         }
         self.checked()?;
-        self.rollback();
+        self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+        self.end(true);
+        self.transaction.tables.end(None);
         Ok(Some(few(shape, rows, Tag::Select)))
     }
 
@@ -394,7 +399,6 @@ impl Session {
         let running = match &statement.kind {
             PlanKind::Key(key_plan) if key_plan.writes() => {
                 let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
-                gateway.statistics().changed(key_plan.target().table.id, rows.count as u64);
                 let tag = Tag::Fixed(key_tag(key_plan, rows.count));
                 few(shape, rows, tag)
             }
@@ -433,12 +437,7 @@ impl Session {
         let kind = plan.change().map(|change| change.kind).or(plan.told.kind);
         let tag = |rows: &keyrun::Rows| match (plan.told.tag, kind) {
             (Some(tag), _) => Tag::Fixed(tag.to_owned()),
-            (None, Some(kind)) => {
-                for (_, table) in plan.change().iter().flat_map(|change| &change.members) {
-                    statistics.changed(table.id, rows.count as u64);
-                }
-                Tag::Fixed(row_tag(kind, rows.count))
-            }
+            (None, Some(kind)) => Tag::Fixed(row_tag(kind, rows.count)),
             (None, None) => Tag::Select,
         };
         let written = || work.reader.main().write_count();
@@ -591,6 +590,9 @@ impl Session {
         // A read that was streamed; writes were committed before their rows were shown.
         if single && matches!(self.transaction.state, State::Open(_)) {
             self.commit().await?;
+        }
+        if let (Some(started), Some(tag)) = (portal.started, &tag) {
+            self.count_statement(&portal.prepared.sql, tag, started);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::{Session, TransactionStatus, settings::Values};
 use crate::{
     catalog::{CatalogSnapshot, Fence, garbage, learned, store},
+    counters::Counter,
     ddl::{Pending, restore},
     dml::{
         Isolation, Target,
@@ -17,6 +18,7 @@ use crate::{
     error::{Severity, SqlError, SqlResult, SqlState},
     notify,
     planted::Planted,
+    query::catalog::oids,
     reader::Reader,
     table_locks::TableLocks,
 };
@@ -104,6 +106,8 @@ pub(super) struct Transaction {
     pub procedure_catalog: Option<Arc<CatalogSnapshot>>,
     /// Where the running statement records its reads, for EXPLAIN ANALYZE.
     pub profile: Option<Arc<crate::query::profile::Profile>>,
+    /// The cumulative statistics, once the running statement has asked for them.
+    pub cumulative: Option<Arc<super::cumulative::Cumulative>>,
 }
 
 /// 25P02.
@@ -214,13 +218,20 @@ impl Session {
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
+        self.adopt(&txn)?;
+        Ok(txn)
+    }
+
+    /// Makes a new `kv` transaction that of the open transaction.
+    pub(super) fn adopt(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
+        let open = self.open(false)?;
         (open.txn, open.unread) = (Some(txn.clone()), true);
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
         self.backend.begins(txn.start_ts(), isolation, started_us);
-        self.backend.advisory.begins(&txn);
-        Ok(txn)
+        self.backend.advisory.begins(txn);
+        self.open(false)
     }
 
     /// What a statement reads through, and the transaction that fills tables only this one knows.
@@ -228,7 +239,8 @@ impl Session {
         if let Some(reader) = &self.open(false)?.reading {
             return Ok((reader.clone(), None));
         }
-        let reader = Reader::new(self.txn().await?).with_profile(self.transaction.profile.clone());
+        let reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()))
+            .with_profile(self.transaction.profile.clone());
         let open = self.open(false)?;
         let unpublished: Arc<[u32]> = match &open.pending {
             Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
@@ -459,8 +471,13 @@ impl Session {
         self.transaction.tables.end(queues);
     }
 
-    fn end(&mut self, committed: bool) {
+    /// Leaves the transaction, which holds nothing in the stores any more.
+    pub(super) fn end(&mut self, committed: bool) {
         let state = std::mem::replace(&mut self.transaction.state, State::Idle);
+        if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
+            let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
+            self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
+        }
         if let State::Open(open) | State::Failed { kept: Some(open), .. } = state
             && let Some(settings) = open.settings
         {

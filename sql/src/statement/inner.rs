@@ -34,6 +34,8 @@ pub struct ExplainStatement {
     pub timing: bool,
     /// SUMMARY: the times of planning and execution follow.
     pub summary: bool,
+    /// COSTS: nodes show the rows that the planner expects.
+    pub costs: bool,
     /// FORMAT JSON.
     pub json: bool,
 }
@@ -73,7 +75,8 @@ pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
     explain.options.iter().try_for_each(|option| check_option(option, analyze))?;
     let json = last("format").map(copy::word).transpose()?.is_some_and(|format| format == "json");
     let (timing, summary) = (is_on("timing", analyze)?, is_on("summary", analyze)?);
-    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, analyze, timing, summary, json })
+    let costs = is_on("costs", true)?;
+    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, analyze, timing, summary, costs, json })
 }
 
 /// VERBOSE, COSTS, SETTINGS, BUFFERS and WAL are accepted and add nothing.

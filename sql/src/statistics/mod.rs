@@ -12,7 +12,12 @@
 
 mod sample;
 
-use std::{collections::BTreeMap, num::NonZeroUsize, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use kv::{Client, Instant, Run, ScanOptions, Txn};
@@ -25,6 +30,7 @@ pub use self::sample::{ColumnSummary, Summary};
 use crate::{
     GatewayConfig, SqlResult,
     catalog::{LeasedCatalog, Table, record, store},
+    counters::{Counter, Counters},
     session::simple::others_first,
 };
 
@@ -62,8 +68,9 @@ type Cached = (Instant, Option<Arc<TableStatistics>>);
 pub struct Statistics {
     config: GatewayConfig,
     cached: Mutex<LruCache<u32, Cached>>,
-    /// Rows changed since the last analysis, by table id.
-    changes: Mutex<BTreeMap<u32, u64>>,
+    counters: Arc<Counters>,
+    /// The ids of joined tables that have no statistics.
+    missing: Mutex<BTreeSet<u32>>,
     wanted: Notify,
 }
 
@@ -101,18 +108,14 @@ pub(crate) async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summar
 }
 
 impl Statistics {
-    pub(crate) fn new(config: GatewayConfig) -> Statistics {
+    pub(crate) fn new(config: GatewayConfig, counters: Arc<Counters>) -> Statistics {
         Statistics {
             config,
             cached: Mutex::new(LruCache::new(CACHED_TABLES)),
-            changes: Mutex::default(),
+            counters,
+            missing: Mutex::default(),
             wanted: Notify::new(),
         }
-    }
-
-    /// A statement has changed rows of a table.
-    pub(crate) fn changed(&self, table: u32, rows: u64) {
-        *self.changes.lock().entry(table).or_default() += rows;
     }
 
     async fn of_table(&self, storage_id: u32) -> SqlResult<Option<Arc<TableStatistics>>> {
@@ -132,7 +135,7 @@ impl Statistics {
             match self.of_table(table.storage_id).await? {
                 Some(statistics) => drop(known.insert(table.storage_id, statistics)),
                 None if tables.len() > 1 => {
-                    self.changed(table.id, LEAST_CHANGES);
+                    self.missing.lock().insert(table.id);
                     self.wanted.notify_one();
                 }
                 None => {}
@@ -142,8 +145,8 @@ impl Statistics {
     }
 
     /// Reads all committed rows of a table, and stores its statistics.
-    pub(crate) async fn analyze(&self, table: &Table) -> SqlResult<()> {
-        self.changes.lock().remove(&table.id);
+    pub(crate) async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
+        self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let (reader, mut sampler) = (self.config.client.begin().await?, sample::Sampler::default());
         let mut scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
         while let Some(page) = scan.next_page().await? {
@@ -151,6 +154,7 @@ impl Statistics {
             others_first().await;
         }
         let (summary, sample) = sampler.finish(table)?;
+        let summary = Summary { analysed_us: self.config.clock.wall_us(), automatic, ..summary };
         let txn = self.config.client.begin().await?;
         txn.put(key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(key(SAMPLES, table.storage_id), sample.bytes().clone())?;
@@ -170,11 +174,11 @@ impl Statistics {
         loop {
             futures::future::select(self.config.clock.sleep(NAP), std::pin::pin!(self.wanted.notified())).await;
             let current = catalog.current();
-            self.changes.lock().retain(|id, _| current.by_id(*id).is_some());
-            let changed = Vec::from_iter(
-                self.changes.lock().iter().filter_map(|(id, rows)| Some((current.by_id(*id)?.clone(), *rows))),
-            );
-            for (table, changes) in changed {
+            self.counters.prune(&current);
+            let missing = std::mem::take(&mut *self.missing.lock());
+            for table in Vec::from_iter(current.tables().cloned()) {
+                let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
+                let changes = if missing.contains(&table.id) { changes.max(LEAST_CHANGES) } else { changes };
                 if let Err(error) = self.analyze_if_stale(&table, changes).await {
                     tracing::debug!(table = table.name, %error, "a table was not analysed");
                 }
@@ -185,6 +189,6 @@ impl Statistics {
     async fn analyze_if_stale(&self, table: &Table, changes: u64) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
         let is_stale = self.of_table(table.storage_id).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
-        if is_stale { self.analyze(table).await } else { Ok(()) }
+        if is_stale { self.analyze(table, true).await } else { Ok(()) }
     }
 }

@@ -38,6 +38,12 @@ pub struct Summary {
     /// By column id.
     #[prost(btree_map = "uint32, message", tag = "3")]
     pub columns: std::collections::BTreeMap<u32, ColumnSummary>,
+    /// The end of the analysis, in microseconds since 1970 UTC; 0 in older records.
+    #[prost(uint64, tag = "4")]
+    pub analysed_us: u64,
+    /// A gateway analysed the table by itself.
+    #[prost(bool, tag = "5")]
+    pub automatic: bool,
 }
 
 /// Estimates for one column.

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use history::Level;
 
 #[cfg(feature = "sql")]
-use crate::sql::{self, AdvisoryLocks, Family, Gateways, Indexed, Schema, Seats, Sessions};
+use crate::sql::{self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Schema, Seats, Sessions};
 use crate::{
     changes::{self, Changes},
     cluster::{
@@ -105,6 +105,9 @@ pub enum Kind {
     Haste,
     /// Nodes, scans of column blocks beside writes and bulk loads.
     Blocks,
+    /// Gateways, a table in use while its columns, trigger, privileges and partitions change.
+    #[cfg(feature = "sql")]
+    Migrations,
 }
 
 /// All that this build has.
@@ -136,6 +139,8 @@ pub const KINDS: &[Kind] = &[
     Kind::Blocks,
     #[cfg(feature = "sql")]
     Kind::Indexed,
+    #[cfg(feature = "sql")]
+    Kind::Migrations,
 ];
 
 impl Kind {
@@ -150,7 +155,7 @@ impl Kind {
             Kind::Haste => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Moving => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             #[cfg(feature = "sql")]
-            Kind::SqlRegister | Kind::SqlBank | Kind::Schema | Kind::Family | Kind::Seats => {
+            Kind::SqlRegister | Kind::SqlBank | Kind::Schema | Kind::Family | Kind::Seats | Kind::Migrations => {
                 ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT)
             }
             #[cfg(feature = "sql")]
@@ -239,6 +244,8 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             let gateways = Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, past::rules());
             perform(kind, world.clone(), gateways, Arc::new(Schema::default()))
         }
+        #[cfg(feature = "sql")]
+        Kind::Migrations => perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<Migrations>::default())),
         #[cfg(feature = "sql")]
         Kind::Family => perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<Family>::default())),
         #[cfg(feature = "sql")]

@@ -13,6 +13,7 @@ mod large;
 mod membership;
 mod memory;
 mod metrics;
+mod observed;
 mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;

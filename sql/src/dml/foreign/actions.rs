@@ -10,6 +10,7 @@ use super::{Gone, Integrity, Pair, Statement, at, castable, name_of, types_of};
 use crate::{
     access::Securable,
     catalog::{ForeignKeyDescriptor, Table, foreign_key::Action},
+    counters::Counter,
     dml::{Certainty, Target, target::Change},
     error::{SqlError, SqlResult},
     eval::{Env, cast},
@@ -76,6 +77,7 @@ impl Integrity<'_> {
             let gone = found.into_iter().map(|found| Change { old_key: found.key, old: Vec::new(), row: found.row });
             let gone: Vec<Change> = gone.collect();
             target.delete(txn, &gone, certainty).await?;
+            self.reader.wrote(Counter::Deleted, &target.table, gone.len());
             return Ok(Pair::deleted(&gone));
         }
         let fresh = self.fresh_values(child, key, action, gone)?;
@@ -91,6 +93,7 @@ impl Integrity<'_> {
             changes.push(Change { old_key: found.key, old, row });
         }
         target.update(txn, &changes, certainty, self.plant).await?;
+        self.reader.wrote(Counter::Updated, &target.table, changes.len());
         Ok(Pair::updated(&changes))
     }
 

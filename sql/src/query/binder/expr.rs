@@ -79,6 +79,11 @@ impl Binder<'_> {
         }
         let native = match &expr.kind {
             ExprKind::Const(value) => Some(Held::constant(value, expr.ty)?),
+            ExprKind::Var(_) if let Some(var) = pg::locators::read_by(expr) => {
+                let level = self.levels.last().filter(|level| var.levels_up == 0 && !level.grouped);
+                let locator = level.and_then(|level| level.locators.get(var.relation)?.clone());
+                Some(locator.ok_or_else(|| refused("ctid in this place"))?)
+            }
             ExprKind::Var(var) => Some(self.column(*var)?),
             ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
             ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     catalog::{ColumnDescriptor, Table},
+    codec::{TableCodec, locator},
     error::{SqlError, SqlResult},
     memory,
     query::{engine, scan::RegionTable},
@@ -32,6 +33,7 @@ impl Binder<'_> {
         let level = self.level();
         level.relations = vec![Vec::new(); query.relations.len()];
         level.rows.clone_from(&level.relations);
+        level.locators = vec![None; query.relations.len()];
         let mut plan: Option<LogicalPlanBuilder> = None;
         for item in &query.from {
             let next = self.item(query, item)?;
@@ -63,6 +65,7 @@ impl Binder<'_> {
                     Some((_, table)) if is_table(relation) => {
                         let (plan, rows) = self.table(table)?;
                         let columns = table.visible().map(|(at, _)| rows[at].clone()).collect();
+                        self.level().locators[*at] = self.locator(table, &rows)?;
                         self.level().rows[*at] = rows;
                         (plan, columns)
                     }
@@ -148,6 +151,17 @@ impl Binder<'_> {
             return self.made(relation, function);
         }
         Err(refused("such a relation"))
+    }
+
+    /// A write gets only exact locators here. The row engine checks that hashed ones differ.
+    fn locator(&self, table: &Table, rows: &[Held]) -> SqlResult<Option<Held>> {
+        let exact = self.context.statement.write().is_some();
+        if !self.context.statement.reads_locators() || (exact && locator::integer_key(table).is_none()) {
+            return Ok(None);
+        }
+        let (key, form) = (table.key.iter().map(|at| rows[*at].clone()).collect(), form_of(pg::oid::TID)?);
+        let work = function::Work::Locator { codec: Arc::new(TableCodec::new(table)), exact };
+        Ok(Some(Held { expr: function::call("ctid", work, key, form), form }))
     }
 
     /// A table with all its columns.

@@ -20,11 +20,15 @@ use pg::{Computation, Value};
 
 use super::held::{Held, field};
 use crate::{
+    codec::{
+        TableCodec,
+        locator::{self, Locator},
+    },
     error::{SqlError, SqlResult},
     memory,
     query::failure::external,
     types::{
-        ColumnType, PgType,
+        ColumnType, Datum, PgType,
         arrow::{ColumnBuilder, datum_at},
         values,
     },
@@ -37,6 +41,8 @@ pub(super) enum Work {
     Computed(Arc<Computation>, String),
     /// An extension computes a number from the stored bytes of two values.
     Distance(pg::extensions::Distance),
+    /// The `ctid` of a row, from its key columns. `exact`: a hashed locator is 54000.
+    Locator { codec: Arc<TableCodec>, exact: bool },
     /// The same column, which the optimizer does not recognise.
     Same,
     /// The same value in another form.
@@ -128,6 +134,20 @@ impl ScalarUDFImpl for PgFunction {
 }
 
 impl PgFunction {
+    fn locators(&self, codec: &TableCodec, exact: bool, key: &[ArrayRef], rows: usize) -> SqlResult<ArrayRef> {
+        let mut builder = ColumnBuilder::stored(self.form, rows);
+        for row in 0..rows {
+            let key = key.iter().map(|column| datum_at(column, row)).collect::<SqlResult<Vec<_>>>()?;
+            // An outer join has found no row.
+            let locator = (!key.iter().any(Datum::is_null)).then(|| Locator::of(codec, &key)).transpose()?;
+            if exact && locator.is_some_and(|locator| !locator.is_exact()) {
+                return Err(locator::ambiguous());
+            }
+            builder.push(&values::datum(locator.map_or(Value::Null, Locator::value), self.form)?)?;
+        }
+        Ok(builder.finish())
+    }
+
     fn rows(&self, arguments: &[ArrayRef], rows: usize) -> SqlResult<ArrayRef> {
         match &self.work {
             Work::Computed(computation, _) => {
@@ -148,6 +168,7 @@ impl PgFunction {
                 let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
                 Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
             }
+            Work::Locator { codec, exact } => self.locators(codec, *exact, arguments, rows),
             Work::Same => Ok(Arc::clone(&arguments[0])),
             Work::Held => {
                 let mut builder = ColumnBuilder::stored(self.form, rows);

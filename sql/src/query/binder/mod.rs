@@ -160,10 +160,15 @@ impl Plan {
     pub async fn start(&self, reader: Reader) -> SqlResult<Rows> {
         let (slot, source) = (Slot::new(), Source::new(reader, Arc::clone(&self.clock), Arc::clone(&self.backend)));
         let physical = engine::physical(&self.logical, self.ordered, &slot).await.map_err(planned)?;
-        source.reader().profile().into_iter().for_each(|profile| profile.runs(&physical));
+        source.reader().profile().into_iter().for_each(|profile| profile.runs(&physical, self.estimates()));
         slot.fill(Arc::new(Run { source: Arc::new(source) }));
         let stream = execute_stream(physical, engine::task_context(&slot)).map_err(from_datafusion)?;
         Ok(Rows::of(stream))
+    }
+
+    /// The rows that the planner expects, for EXPLAIN.
+    pub(super) fn estimates(&self) -> super::expected::Estimates {
+        super::expected::Estimates::new(&self.logical)
     }
 
     /// The physical plan, for EXPLAIN.
@@ -220,6 +225,8 @@ struct Level {
     relations: Vec<Vec<Held>>,
     /// The same of tables, hidden ones too, in the order of the descriptor.
     rows: Vec<write::Rows>,
+    /// The `ctid` of each relation that is one table, if the statement may use it.
+    locators: Vec<Option<Held>>,
     /// What a step below has computed: keys of groups, aggregates, windows.
     done: Vec<(Expr, Held)>,
     /// Rows are groups by now: only what is done can be read.

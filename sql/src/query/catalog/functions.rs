@@ -30,8 +30,6 @@ pub const UTF8_ENCODING: i64 = 6;
 
 /// UPDATE, INSERT and DELETE, as `pg_relation_is_updatable` writes them.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
-/// How many sessions there are: the session asks all nodes.
-pub const SESSIONS: &str = "pg_stat_get_db_numbackends";
 
 /// The snapshot that a statement was planned against.
 #[derive(Clone, Debug)]
@@ -110,8 +108,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_is_updatable", |names, a| {
         Ok(Datum::Int4(if names.table_of(&a[0]).is_some() { ALL_CHANGES } else { 0 }))
     }),
-    // Nobody counts what they tell.
-    ("pg_stat_get_*", |_, _| Ok(Datum::Null)),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
     ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
@@ -123,9 +119,6 @@ pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) ->
     let names = Names(Arc::clone(snapshot));
     if name == "format_type" {
         return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
-    }
-    if name == SESSIONS {
-        return None;
     }
     let is = |known: &str| known.strip_suffix('*').map_or(known == name, |begin| name.starts_with(begin));
     let Some((_, body)) = FUNCTIONS.iter().find(|(known, _)| is(known)) else {

@@ -7,6 +7,7 @@
 //!   flaredb.operators      what PD is doing, and has done lately
 //!   flaredb.locks          a row for each row lock that is held or waited for (pg_locks has the same, in PostgreSQL's words)
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
+//!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
 //! ```
 //!
 //! Unlike the system tables of `catalog` they are not part of a catalog snapshot: their rows are fetched when a statement runs.
@@ -14,6 +15,7 @@
 mod locks;
 mod rows;
 mod sessions;
+mod statements;
 
 pub use rows::fetch;
 
@@ -37,6 +39,8 @@ pub enum View {
     Locks,
     /// Open transactions.
     Transactions,
+    /// Statistics of statements.
+    Statements,
     /// `pg_locks`
     PgLocks,
     /// `pg_stat_activity`
@@ -45,6 +49,8 @@ pub enum View {
     CopyProgress,
     /// `pg_stat_progress_create_index`
     IndexProgress,
+    /// `pg_stat_progress_cluster`: tables that are written anew.
+    RewriteProgress,
 }
 
 use PgType::{Bool, Int8, Text};
@@ -59,6 +65,8 @@ impl View {
             (FLAREDB, "operators") => View::Operators,
             (FLAREDB, "locks") => View::Locks,
             (FLAREDB, "transactions") => View::Transactions,
+            (FLAREDB, "statements") => View::Statements,
+            ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
             ("pg_catalog", "pg_stat_progress_copy") => View::CopyProgress,
@@ -131,7 +139,8 @@ impl View {
             ],
             View::Locks => locks::COLUMNS,
             View::Transactions => sessions::TRANSACTIONS,
-            View::PgLocks | View::PgStatActivity | View::CopyProgress | View::IndexProgress => &[],
+            View::Statements => statements::COLUMNS,
+            _ => &[],
         }
     }
 }

@@ -44,6 +44,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
         View::CopyProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_copy"),
         View::IndexProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_create_index"),
+        View::RewriteProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_cluster"),
         _ => SystemTable::new(view.columns()),
     };
     match view {
@@ -57,9 +58,13 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
         View::Stores => stores(&mut rows, pd).await?,
         View::Operators => operators(&mut rows, pd).await?,
-        View::CopyProgress | View::IndexProgress => {
+        View::Statements => {
+            let all = crate::counters::statements::fetch(client).await?;
+            all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
+        }
+        View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
-                sessions::progress(&mut rows, catalog, session, view == View::IndexProgress);
+                sessions::progress(&mut rows, catalog, session, view);
             }
         }
         View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {

@@ -7,10 +7,10 @@ use std::{
 
 use proto::{
     StoreId, Timestamp,
-    wire::{RowLockStatus, SessionState, SessionStatus},
+    wire::{Progress, RowLockStatus, SessionState, SessionStatus},
 };
 
-use super::rows::number;
+use super::{View, rows::number};
 use crate::{
     catalog::{CatalogSnapshot, role::READ_ALL_STATS},
     query::catalog::{
@@ -122,9 +122,13 @@ fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }
 
-/// A session's row of `pg_stat_progress_create_index`, or else of `pg_stat_progress_copy`. What is not counted is NULL.
-pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, of_index: bool) {
-    let Some(progress) = session.progress.as_ref().filter(|progress| (progress.index != 0) == of_index) else { return };
+/// A session's row of one of the three views of progress. What is not counted is NULL.
+pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, view: View) {
+    let is_shown = |progress: &&Progress| match view {
+        View::IndexProgress => progress.index != 0,
+        _ => progress.index == 0 && progress.command.starts_with("COPY") == (view == View::CopyProgress),
+    };
+    let Some(progress) = session.progress.as_ref().filter(is_shown) else { return };
     let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { oids::of(id) });
     let mut row = vec![
         ("pid", int4(session.pid as i32)),
@@ -134,11 +138,16 @@ pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, sessio
     if sees(catalog, session) {
         let phase = if progress.rows == 0 { "initializing" } else { "building index" };
         row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
-        row.extend(match of_index {
-            true => {
+        row.extend(match view {
+            View::RewriteProgress => [
+                ("phase", text("writing new heap")),
+                ("heap_tuples_scanned", number(progress.rows)),
+                ("heap_tuples_written", number(progress.rows)),
+            ],
+            View::IndexProgress => {
                 [("index_relid", oid(progress.index)), ("phase", text(phase)), ("tuples_done", number(progress.rows))]
             }
-            false => [
+            _ => [
                 ("type", text("PIPE")),
                 ("bytes_processed", number(progress.bytes)),
                 ("tuples_processed", number(progress.rows)),

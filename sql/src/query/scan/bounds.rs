@@ -203,6 +203,12 @@ pub enum Spans {
 }
 
 impl Compiled {
+    /// No condition narrows the keys.
+    pub fn is_all(&self) -> bool {
+        let bounds = self.bounds();
+        bounds.fixed.is_empty() && bounds.lower.is_none() && bounds.upper.is_none()
+    }
+
     /// Compiles the values of chosen bounds.
     pub fn new(chosen: &Chosen, state: &dyn Session) -> Result<Self> {
         let schema = DFSchema::empty();

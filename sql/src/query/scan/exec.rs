@@ -38,7 +38,9 @@ use crate::{
     Reader,
     catalog::{Table, descriptor::IndexDescriptor},
     codec::IndexCodec,
+    counters::Counter,
     error::SqlError,
+    query::catalog::oids,
     query::{engine, failure::external, run::Slot},
     session::Backend,
     types::PgType,
@@ -97,6 +99,7 @@ pub struct RegionScan {
     slot: Slot,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
+    trips: kv::RoundTrips,
 }
 
 impl RegionScan {
@@ -131,6 +134,7 @@ impl RegionScan {
             shape,
             slot,
             metrics: ExecutionPlanMetricsSet::new(),
+            trips: kv::RoundTrips::default(),
         })
     }
 
@@ -145,6 +149,10 @@ impl RegionScan {
     /// The secondary index it reads by.
     pub fn index(&self) -> Option<&IndexDescriptor> {
         self.index.as_ref().map(|index| &index.descriptor)
+    }
+    /// Its requests to stores.
+    pub fn trips(&self) -> &kv::RoundTrips {
+        &self.trips
     }
     /// Rows that are enough.
     pub fn limit(&self) -> Option<usize> {
@@ -245,6 +253,7 @@ impl ExecutionPlan for RegionScan {
             shape: Arc::clone(&self.shape),
             slot: self.slot.clone(),
             properties: Arc::clone(&self.properties),
+            trips: self.trips.clone(),
             metrics: ExecutionPlanMetricsSet::new(),
         }))
     }
@@ -254,17 +263,24 @@ impl ExecutionPlan for RegionScan {
     }
 
     fn execute(&self, partition: usize, _context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let source = Arc::clone(&self.slot.run()?.source);
+        let scanned = match self.index() {
+            Some(index) => oids::of(index.id),
+            None if self.bounds.is_all() => oids::of(self.table.id),
+            None => oids::primary_index(&self.table),
+        };
+        source.reader.count(Counter::Scans, scanned, usize::from(partition == 0));
         let share = Share {
             scan: self.id,
             partition,
             partitions: self.properties.partitioning.partition_count(),
-            storage_id: self.table.storage_id,
+            txn: source.reader.txn(self.table.storage_id).counting(&self.trips),
             bounds: self.bounds.clone(),
             index: self.index.clone(),
             shape: Arc::clone(&self.shape),
             spec: self.spec.clone(),
             limit: self.limit,
-            source: Arc::clone(&self.slot.run()?.source),
+            source,
         };
         let metric = || MetricBuilder::new(&self.metrics);
         let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
@@ -282,7 +298,7 @@ struct Share {
     scan: u64,
     partition: usize,
     partitions: usize,
-    storage_id: u32,
+    txn: kv::Txn,
     bounds: Compiled,
     index: Option<Arc<IndexCodec>>,
     shape: Arc<RowShape>,
@@ -299,7 +315,7 @@ impl Share {
                 Spans::Points(keys) => Spans::Points(keys.clone()),
                 Spans::Ranges(ranges) => Spans::Ranges(own_share(ranges, self.partition, self.partitions)),
             };
-            let (txn, limit) = (self.txn().clone(), self.limit);
+            let (txn, limit) = (self.txn.clone(), self.limit);
             return Ok(super::by_index::batches(txn, index, own, limit, Arc::clone(&self.shape)).boxed());
         }
         Ok(match spans.as_ref() {
@@ -311,10 +327,6 @@ impl Share {
         })
     }
 
-    fn txn(&self) -> &kv::Txn {
-        self.source.reader.txn(self.storage_id)
-    }
-
     /// The spans of the whole scan; ranges are cut at the borders of regions.
     async fn spans(&self) -> Result<Arc<Spans>> {
         let cell = Arc::clone(&self.source.spans.entry(self.scan).or_default());
@@ -322,7 +334,7 @@ impl Share {
             .get_or_try_init(|| async {
                 let spans = match self.bounds.spans()? {
                     Spans::Ranges(ranges) if self.partitions > 1 => {
-                        Spans::Ranges(cut_at_regions(self.txn().client(), ranges).await?)
+                        Spans::Ranges(cut_at_regions(self.txn.client(), ranges).await?)
                     }
                     other => other,
                 };
@@ -335,7 +347,7 @@ impl Share {
     fn points(self, keys: Vec<Bytes>) -> impl Stream<Item = Result<RecordBatch>> + Send {
         let chunks: Vec<Vec<Bytes>> = keys.chunks(POINTS_PER_BATCH).map(<[Bytes]>::to_vec).collect();
         stream::iter(chunks).then(move |keys| {
-            let (txn, shape) = (self.txn().clone(), Arc::clone(&self.shape));
+            let (txn, shape) = (self.txn.clone(), Arc::clone(&self.shape));
             async move {
                 let values = txn.get_many(&keys).await.map_err(|error| external(SqlError::from(error)))?;
                 let mut builder = shape.builder();
@@ -356,7 +368,7 @@ impl Share {
 
     /// One range, page by page. `kv` fetches a page ahead while this one is worked on, and no further.
     fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<RecordBatch>> + Send {
-        let txn = self.txn();
+        let txn = &self.txn;
         let plain = txn.has_writes_in(&range);
         let scan = txn.scan(ScanOptions {
             range,

@@ -1,6 +1,6 @@
 //! Statements about databases. None of them runs in a transaction block.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use pg::DatabaseStatement;
@@ -8,7 +8,8 @@ use proto::wire::SignalRequest;
 
 use super::OwnStatement;
 use crate::{
-    ddl::{authorize, database},
+    access::{Securable, denied},
+    ddl::{authorize, database, template},
     error::{SqlError, SqlResult, SqlState},
     session::{Session, command::SchemaStatement, portal::Running},
 };
@@ -18,6 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl OwnStatement for DatabaseStatement {
+    fn has_steps(&self) -> bool {
+        matches!(self, DatabaseStatement::Create { .. })
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             let tag = match self {
@@ -33,9 +37,12 @@ impl OwnStatement for DatabaseStatement {
             // Before any session is ended.
             authorize::database(&session.snapshot(), self)?;
             match self {
+                DatabaseStatement::Create { name, template, .. } => {
+                    return session.create_database(self, name, template.as_deref()).await.map(|()| Running::done(tag));
+                }
                 DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
-                _ => {}
+                DatabaseStatement::Other { .. } => {}
             }
             session.schema_change(SchemaStatement::Database(self), single).await?;
             Ok(Running::done(tag))
@@ -44,6 +51,35 @@ impl OwnStatement for DatabaseStatement {
 }
 
 impl Session {
+    /// Makes a database as a copy of its template, and commits. 55006 while others use the template, 42501 for another role's database.
+    async fn create_database(
+        &mut self,
+        statement: &DatabaseStatement,
+        name: &str,
+        template: Option<&str>,
+    ) -> SqlResult<()> {
+        let template = database::template(&self.snapshot(), template)?;
+        if !template.is_template && self.snapshot().check_owner(&Securable::database(&template)).is_err() {
+            return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
+        }
+        self.change_schema(SchemaStatement::Database(statement), true).await?;
+        // An empty template may be in use: tools connect to `template1` to make databases.
+        let known = self.catalog.of(template.id);
+        if known.tables().next().is_some() || known.sequences().next().is_some() {
+            let in_use = |error: SqlError| match error.sqlstate {
+                SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
+                _ => error,
+            };
+            self.leave_database(&template.name, false).await.map_err(in_use)?;
+        }
+        let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
+        let (all, new) = (self.catalog.current(), database::resolve(&self.snapshot(), name)?);
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            guard.run(Box::pin(template::copy((&gateway, &backend), pending, &all, (&template, &new)))).await?;
+        }
+        self.commit().await
+    }
+
     /// Waits until no other session uses a database; `force` ends them. 55006.
     async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
         let Ok(database) = database::resolve(&self.snapshot(), name) else { return Ok(()) };

@@ -57,7 +57,7 @@ async fn analyze(session: &mut Session, catalog: &CatalogSnapshot, named: &[Kept
     let statistics = Arc::clone(session.gateway.statistics());
     for table in tables {
         if owns_database || catalog.check_owner(&Securable::table(&table)).is_ok() {
-            session.guard().run(statistics.analyze(&table)).await?;
+            session.guard().run(statistics.analyze(&table, false)).await?;
         } else {
             let message = format!("skipping \"{}\" --- only table or database owner can analyze it", table.name);
             session.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));

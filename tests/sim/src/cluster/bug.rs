@@ -170,6 +170,10 @@ pub const BUGS: &[Bug] = &[
     Bug::Sql(sql::planted::Planted::TrustQueue),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(sql::planted::Planted::KeepLostLocks),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(sql::planted::Planted::TriggerWithoutLock),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(sql::planted::Planted::SkipLastCatchUp),
 ];
 
 /// How a cluster is built.

@@ -283,6 +283,16 @@ mod gateways {
     }
 
     #[test]
+    fn a_trigger_that_waits_for_no_writer_is_found() {
+        must_be_found(Kind::Migrations, 20, Bug::Sql(Sql::TriggerWithoutLock));
+    }
+
+    #[test]
+    fn a_copy_without_its_last_catch_up_is_found() {
+        must_be_found(Kind::Migrations, 10, Bug::Sql(Sql::SkipLastCatchUp));
+    }
+
+    #[test]
     fn looking_for_a_parent_without_a_lock_is_found() {
         must_be_found(Kind::Family, 10, Bug::Sql(Sql::SkipParentLock));
     }

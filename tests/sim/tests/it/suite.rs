@@ -254,6 +254,26 @@ fn money_is_neither_made_nor_lost_in_sql() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn migrations_lose_no_row_and_hold_on_every_gateway() {
+    suite(
+        Kind::Migrations,
+        &[
+            "rows written",
+            "columns added",
+            "types changed online",
+            "triggers made",
+            "triggers dropped",
+            "mirrors compared",
+            "privileges revoked",
+            "reads allowed",
+            "reads denied",
+            "partitions attached",
+        ],
+    );
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn everybody_sees_the_old_tables_or_the_new_ones() {
     suite(
         Kind::Schema,

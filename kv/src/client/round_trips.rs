@@ -1,0 +1,36 @@
+//! A count of requests to stores, for EXPLAIN ANALYZE.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use parking_lot::Mutex;
+use proto::RegionId;
+
+/// The requests that some handles of transactions have sent ([`super::Txn::counting`]). Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct RoundTrips(Arc<Mutex<(usize, BTreeSet<RegionId>)>>);
+
+impl RoundTrips {
+    pub(super) fn add(&self, region: RegionId) {
+        let (requests, regions) = &mut *self.0.lock();
+        *requests += 1;
+        regions.insert(region);
+    }
+
+    /// Adds the requests of another count.
+    pub fn include(&self, other: &RoundTrips) {
+        let (more, others) = other.0.lock().clone();
+        let (requests, regions) = &mut *self.0.lock();
+        *requests += more;
+        regions.extend(others);
+    }
+
+    /// Requests to stores, the node's own store and retries included.
+    pub fn requests(&self) -> usize {
+        self.0.lock().0
+    }
+
+    /// How many regions were asked.
+    pub fn regions(&self) -> usize {
+        self.0.lock().1.len()
+    }
+}

@@ -1,0 +1,42 @@
+//! `flaredb.statements`.
+
+use proto::wire::StatementStatus;
+
+use super::rows::number;
+use crate::{
+    catalog::{CatalogSnapshot, role::READ_ALL_STATS},
+    query::catalog::table::{ColumnSpec, SystemTable, int8, oid, text},
+    types::{Datum, PgType},
+};
+
+pub(super) const COLUMNS: &[ColumnSpec] = &[
+    ("role_oid", PgType::Oid),
+    ("database_oid", PgType::Oid),
+    ("query_id", PgType::Int8),
+    ("query", PgType::Text),
+    ("calls", PgType::Int8),
+    ("rows", PgType::Int8),
+    ("total_ms", PgType::Float8),
+    ("min_ms", PgType::Float8),
+    ("max_ms", PgType::Float8),
+    ("mean_ms", PgType::Float8),
+    ("stddev_ms", PgType::Float8),
+];
+
+/// Without `pg_read_all_stats` a user sees only the figures of other roles' statements.
+pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
+    let sees = catalog.user() == status.role_oid || catalog.acts_as(catalog.user(), READ_ALL_STATS);
+    rows.push(&[
+        ("role_oid", oid(status.role_oid)),
+        ("database_oid", oid(status.database_oid)),
+        ("query_id", if sees { int8(status.query_id) } else { Datum::Null }),
+        ("query", text(if sees { &status.query } else { "<insufficient privilege>" })),
+        ("calls", number(status.calls)),
+        ("rows", number(status.rows)),
+        ("total_ms", Datum::Float8(status.mean_ms * status.calls as f64)),
+        ("min_ms", Datum::Float8(status.min_ms)),
+        ("max_ms", Datum::Float8(status.max_ms)),
+        ("mean_ms", Datum::Float8(status.mean_ms)),
+        ("stddev_ms", Datum::Float8((status.squares / status.calls as f64).sqrt())),
+    ]);
+}

@@ -1,0 +1,257 @@
+//! A table in use while migrations run: ADD COLUMN, ALTER COLUMN TYPE, a trigger with a backfill, GRANT and REVOKE, new partitions.
+//!
+//! ```text
+//!   ledger   rows come, change and go        every acknowledged write outlives every migration
+//!   parts    the same keys, partitioned      equal to the ledger in every snapshot
+//!   mirror   the same keys, by a trigger     equal to the ledger in every snapshot in which the switch is on
+//! ```
+//!
+//! An acknowledged column, GRANT or REVOKE holds on every gateway at once.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rand::{Rng, seq::IteratorRandom};
+use sql::{SqlError, SqlState};
+
+use super::{Connection, Deeds, SqlClient, connection::is_unknown};
+use crate::{runtime::World, workload::Seat};
+
+/// A writer's transaction stays open for up to this.
+const THINK_MAX: Duration = Duration::from_millis(200);
+/// Keys of one partition.
+const PARTITION_KEYS: i64 = 16;
+
+const CREATE: [&str; 7] = [
+    "CREATE TABLE IF NOT EXISTS ledger (id bigint PRIMARY KEY, amount int NOT NULL, tag bigint UNIQUE)",
+    "CREATE TABLE IF NOT EXISTS parts (id bigint PRIMARY KEY) PARTITION BY RANGE (id)",
+    "CREATE TABLE IF NOT EXISTS rest PARTITION OF parts DEFAULT",
+    "CREATE TABLE IF NOT EXISTS mirror (id bigint PRIMARY KEY)",
+    "CREATE TABLE IF NOT EXISTS switch (id bigint PRIMARY KEY, is_on bigint NOT NULL)",
+    "INSERT INTO switch VALUES (0, 0) ON CONFLICT DO NOTHING",
+    "CREATE OR REPLACE FUNCTION reflect() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        IF TG_OP = 'INSERT' THEN INSERT INTO mirror VALUES (NEW.id); ELSE DELETE FROM mirror WHERE id = OLD.id; END IF;
+        RETURN NULL; END $$",
+];
+const MIRROR_ON: &str =
+    "CREATE TRIGGER reflect AFTER INSERT OR DELETE ON ledger FOR EACH ROW EXECUTE FUNCTION reflect();
+    INSERT INTO mirror SELECT id FROM ledger; UPDATE switch SET is_on = 1 WHERE id = 0";
+const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UPDATE switch SET is_on = 0 WHERE id = 0";
+
+#[derive(Default)]
+struct Notes {
+    /// Makes keys and names unique.
+    next: i64,
+    /// The amounts that a row may have; `None`: the row is not there. A row with two possibilities is not written again.
+    rows: BTreeMap<i64, Vec<Option<i64>>>,
+    /// The columns that every gateway must know, by their default.
+    columns: BTreeSet<i64>,
+    /// Whether a role may read the ledger. A role is missing while that is not sure.
+    readers: BTreeMap<i64, bool>,
+    partitions: i64,
+}
+
+/// The workload.
+#[derive(Default)]
+pub struct Migrations(Mutex<Notes>);
+
+impl Connection {
+    /// Runs statements as one transaction, which waits for `think` before its commit.
+    async fn block(&mut self, statements: &str, think: impl Future<Output = ()>) -> Result<(), SqlError> {
+        if let Err(error) = self.query(&format!("BEGIN; {statements}")).await {
+            self.give_up().await;
+            return Err(error);
+        }
+        think.await;
+        self.commit().await
+    }
+
+    /// Runs a migration. `false`: it is committed, but some gateway may not know yet.
+    async fn migrate(&mut self, statements: &str) -> Result<bool, SqlError> {
+        self.block(statements, async {}).await.map(|()| !self.was_warned())
+    }
+
+    /// The rows of several queries in one transaction.
+    async fn snapshot<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
+        self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+        let read = async {
+            let mut all = [const { Vec::new() }; N];
+            for (query, rows) in queries.into_iter().zip(&mut all) {
+                *rows = self.query(query).await?.rows;
+            }
+            Ok(all)
+        };
+        let read = read.await;
+        self.give_up().await;
+        read
+    }
+}
+
+impl Migrations {
+    fn number(&self) -> i64 {
+        let mut notes = self.0.lock();
+        notes.next += 1;
+        notes.next
+    }
+
+    async fn write(&self, connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+        let number = self.number();
+        let (id, before, after) = {
+            let rows = &mut self.0.lock().rows;
+            let known = rows.iter().filter(|(_, may_be)| matches!(may_be[..], [Some(_)])).choose(&mut seat.rng);
+            let (id, before, after) = match (known, seat.rng.random_range(0..4)) {
+                (Some((id, may_be)), 0) => (*id, may_be[0], None),
+                (Some((id, may_be)), 1) => (*id, may_be[0], Some(number)),
+                _ => (number, None, Some(number)),
+            };
+            rows.insert(id, vec![before, after]);
+            (id, before, after)
+        };
+        let statements = match (before, after) {
+            (None, _) => format!(
+                "INSERT INTO ledger (id, amount, tag) VALUES ({id}, {id}, {id}); INSERT INTO parts VALUES ({id})"
+            ),
+            (_, None) => format!("DELETE FROM ledger WHERE id = {id}; DELETE FROM parts WHERE id = {id}"),
+            _ => format!("UPDATE ledger SET amount = {number}, tag = {number} WHERE id = {id}"),
+        };
+        let think = seat.world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..THINK_MAX));
+        let done = connection.block(&statements, think).await;
+        if !done.as_ref().is_err_and(is_unknown) {
+            self.0.lock().rows.insert(id, vec![if done.is_ok() { after } else { before }]);
+        }
+        done.map(|()| "rows written")
+    }
+
+    async fn migrate(&self, connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+        let number = self.number();
+        match seat.rng.random_range(0..8) {
+            0 => {
+                if connection.migrate(&format!("ALTER TABLE ledger ADD c{number} bigint DEFAULT {number}")).await? {
+                    self.0.lock().columns.insert(number);
+                }
+                Ok("columns added")
+            }
+            1..4 => {
+                let column = ["id", "amount", "tag"][seat.rng.random_range(0..3)];
+                let to = if seat.rng.random_bool(0.5) { "int" } else { "bigint" };
+                connection.query(&format!("ALTER TABLE ledger ALTER {column} TYPE {to} USING {column}::{to}")).await?;
+                Ok("types changed online")
+            }
+            4..6 => match connection.query("SELECT is_on FROM switch WHERE id = 0").await?.rows[..] {
+                [ref row] if row[0] == 0 => connection.migrate(MIRROR_ON).await.map(|_| "triggers made"),
+                _ => connection.migrate(MIRROR_OFF).await.map(|_| "triggers dropped"),
+            },
+            6 => self.grant_or_revoke(connection, number).await,
+            _ => self.add_partition(connection).await,
+        }
+    }
+
+    async fn grant_or_revoke(&self, connection: &mut Connection, number: i64) -> Result<&'static str, SqlError> {
+        let granted = self.0.lock().readers.extract_if(.., |_, may_read| *may_read).next();
+        let (role, statements) = match granted {
+            Some((role, _)) => (role, format!("REVOKE SELECT ON ledger FROM r{role}")),
+            None => (number, format!("CREATE ROLE r{number}; GRANT SELECT ON ledger TO r{number}")),
+        };
+        if connection.migrate(&statements).await? {
+            self.0.lock().readers.insert(role, granted.is_none());
+        }
+        Ok(if granted.is_some() { "privileges revoked" } else { "privileges granted" })
+    }
+
+    /// Moves the next range of keys out of the default partition.
+    async fn add_partition(&self, connection: &mut Connection) -> Result<&'static str, SqlError> {
+        let low = {
+            let mut notes = self.0.lock();
+            notes.partitions += 1;
+            (notes.partitions - 1) * PARTITION_KEYS
+        };
+        let high = low + PARTITION_KEYS;
+        let statements = format!(
+            "LOCK TABLE parts, rest; CREATE TABLE p{low} (id bigint PRIMARY KEY);
+            INSERT INTO p{low} SELECT id FROM rest WHERE id >= {low} AND id < {high}; DELETE FROM rest WHERE id >= {low} AND id < {high};
+            ALTER TABLE parts ATTACH PARTITION p{low} FOR VALUES FROM ({low}) TO ({high})"
+        );
+        connection.migrate(&statements).await.map(|_| "partitions attached")
+    }
+
+    async fn compare(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
+        let column = self.0.lock().columns.last().copied();
+        let defaults =
+            format!("SELECT DISTINCT {} FROM ledger", column.map_or("0".to_owned(), |number| format!("c{number}")));
+        let keys = ["ledger", "parts", "mirror"].map(|table| format!("SELECT id FROM {table} ORDER BY 1"));
+        let read = connection.snapshot([&keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults]).await;
+        if read.as_ref().is_err_and(|error| error.sqlstate.0.starts_with("42")) {
+            world.fail(format!("a gateway misses a part of the schema: {read:?}"));
+        }
+        let [ledger, parts, mirror, switch, defaults] = read?;
+        let is_on = switch == [[1]];
+        if parts != ledger || (is_on && mirror != ledger) || defaults.iter().any(|row| row[0] != column.unwrap_or(0)) {
+            world.fail(format!(
+                "ledger {ledger:?}, parts {parts:?}, mirror {mirror:?}, switch {switch:?}, defaults {defaults:?}"
+            ));
+        }
+        Ok(if is_on { "mirrors compared" } else { "partitions compared" })
+    }
+
+    async fn read_as_role(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
+        let Some((role, may_read)) = self.0.lock().readers.last_key_value().map(|(role, may)| (*role, *may)) else {
+            return Ok("idle");
+        };
+        let read =
+            connection.snapshot([&format!("SET LOCAL ROLE r{role}"), "SELECT id FROM ledger WHERE id = 1"]).await;
+        let is_denied = read.as_ref().is_err_and(|error| error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE);
+        if self.0.lock().readers.get(&role) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
+            world.fail(format!("role r{role} may read: {may_read}, but got {read:?}"));
+        }
+        if is_denied { Ok("reads denied") } else { read.map(|_| "reads allowed") }
+    }
+}
+
+impl Deeds for Migrations {
+    const PAUSE_MAX: Duration = Duration::from_millis(800);
+
+    async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
+        for statement in CREATE {
+            client.connection()?.query(statement).await?;
+        }
+        Ok(())
+    }
+
+    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+        let connection = client.connection()?;
+        let done = match seat.rng.random_range(0..20) {
+            0..3 => self.migrate(connection, seat).await,
+            3..5 => self.compare(connection, &seat.world).await,
+            5..7 => self.read_as_role(connection, &seat.world).await,
+            _ => self.write(connection, seat).await,
+        };
+        // No key and no tag is used twice.
+        if let Some(error) = done.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX")) {
+            seat.world.fail(format!("{error}: {:?}", error.detail));
+        }
+        done
+    }
+
+    fn refusal(error: &SqlError) -> &'static str {
+        if is_unknown(error) { "commits of unknown outcome" } else { "refused" }
+    }
+
+    async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
+        let connection = client.connection()?;
+        self.compare(connection, world).await?;
+        let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
+        let [rows, mut indexed] =
+            connection.snapshot(["SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
+        indexed.sort();
+        let (found, notes) = (BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1]))), self.0.lock());
+        world.count("operations judged", notes.rows.len() as u64);
+        Ok(match notes.rows.iter().find(|(id, may_be)| !may_be.contains(&found.get(id).copied())) {
+            Some((id, may_be)) => Err(format!("row {id} has {:?}, and not one of {may_be:?}", found.get(id))),
+            None if indexed != rows => Err(format!("the index has {indexed:?}, the table {rows:?}")),
+            None => Ok(()),
+        })
+    }
+}

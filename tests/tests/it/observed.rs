@@ -1,0 +1,95 @@
+//! What monitoring and dumping tools ask of a cluster: statistics of all nodes, shared snapshots, and the progress of a change of type.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use tests::{
+    cluster::{Cluster, refusal, rows},
+    wait,
+};
+use tokio_postgres::Client;
+
+/// For what the cluster does on its own.
+const LIMIT: Duration = Duration::from_secs(60);
+
+async fn sessions(cluster: &Cluster) -> [Client; 3] {
+    let connect = |node: usize| async move { cluster.nodes()[node].connect().await.expect("the node serves") };
+    [connect(0).await, connect(1).await, connect(2).await]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn statistics_add_up_over_nodes() {
+    let cluster = Cluster::start_ready(3).await;
+    let [a, b, viewer] = sessions(&cluster).await;
+    let made = "CREATE EXTENSION pg_stat_statements; CREATE ROLE clerk; CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, m int)";
+    rows(&a, made).await;
+    rows(&a, "INSERT INTO t VALUES (1, 1, 1)").await;
+    rows(&b, "INSERT INTO t VALUES (2, 2, 2)").await;
+    rows(&b, "INSERT INTO t VALUES (2, 0, 0), (3, 3, 3) ON CONFLICT (id) DO UPDATE SET m = 5").await;
+    rows(&a, "DELETE FROM t WHERE n = 1").await;
+    rows(&b, "SELECT sum(m) FROM t").await;
+    let table =
+        "SELECT n_tup_ins, n_tup_upd, n_tup_del, n_live_tup, seq_scan, last_analyze IS NULL FROM pg_stat_user_tables";
+    assert_eq!(rows(&viewer, table).await, "3|1|1|2|1|t");
+    assert_eq!(rows(&viewer, "SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 't_n_key'").await, "1");
+    let inserts = "SELECT query, calls, rows, min_exec_time > 0 FROM pg_stat_statements WHERE calls = 2";
+    assert_eq!(rows(&viewer, inserts).await, "INSERT INTO t VALUES ($1, $2, $3)|2|2|t");
+
+    rows(&b, "SET ROLE clerk").await;
+    assert_eq!(
+        rows(&b, "SELECT DISTINCT query FROM pg_stat_statements WHERE userid = 10").await,
+        "<insufficient privilege>"
+    );
+    assert!(refusal(&b, "SELECT pg_stat_statements_reset()").await.contains("42501"));
+    assert!(refusal(&b, "SELECT * FROM flaredb.statements").await.contains("42501"));
+
+    rows(&viewer, "SELECT pg_stat_reset(), pg_stat_statements_reset(); ANALYZE t").await;
+    assert_eq!(rows(&viewer, table).await, "0|0|0|2|0|f");
+    assert_eq!(rows(&viewer, "SELECT count(*) FROM pg_stat_statements WHERE query LIKE 'INSERT%'").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exported_snapshot_is_imported_on_another_node() {
+    let cluster = Cluster::start_ready(3).await;
+    let [exporter, writer, importer] = sessions(&cluster).await;
+    rows(&writer, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2)").await;
+    rows(&exporter, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    let set = format!("SET TRANSACTION SNAPSHOT '{}'", rows(&exporter, "SELECT pg_export_snapshot()").await);
+    rows(&writer, "UPDATE t SET n = 10 WHERE id = 1; INSERT INTO t VALUES (3, 3)").await;
+
+    let import = format!("ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ; {set}");
+    rows(&importer, &import).await;
+    rows(&importer, "UPDATE t SET n = 20 WHERE id = 2").await;
+    assert_eq!(rows(&importer, "SELECT sum(n), count(*) FROM t").await, "21|2");
+    assert!(refusal(&importer, "UPDATE t SET n = n + 1 WHERE id = 1").await.contains("40001"));
+    assert!(refusal(&importer, &format!("ROLLBACK; BEGIN; {set}")).await.contains("0A000"));
+    rows(&exporter, "COMMIT; BEGIN; SELECT * FROM t").await;
+    assert!(refusal(&importer, &import).await.contains("22023"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_of_type_copies_beside_a_writer_and_keeps_its_rows() {
+    let cluster = Cluster::start_ready(3).await;
+    let [changer, writer, viewer] = sessions(&cluster).await;
+    rows(
+        &writer,
+        "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE); INSERT INTO t SELECT i, i FROM generate_series(1, 100) i",
+    )
+    .await;
+    rows(&writer, "BEGIN; UPDATE t SET n = -1 WHERE id = 1; UPDATE t SET n = 1 WHERE id = 2").await;
+    tokio::join!(rows(&changer, "ALTER TABLE t ALTER id TYPE bigint"), async {
+        // With the lock taken first, the open writer would keep the copy from beginning.
+        wait::until("the rows are copied", LIMIT, || async {
+            let copied = rows(&viewer, "SELECT command, heap_tuples_written FROM pg_stat_progress_cluster").await;
+            ensure!(copied == "ALTER TABLE|100", "{copied}");
+            Ok(())
+        })
+        .await;
+        rows(&writer, "DELETE FROM t WHERE id = 3; INSERT INTO t VALUES (101, 3); COMMIT").await;
+    });
+    assert_eq!(
+        rows(&viewer, "SELECT count(*), sum(id), sum(n), pg_typeof(min(id)) FROM t").await,
+        "100|5148|5047|bigint"
+    );
+    assert_eq!(rows(&viewer, "SELECT sum(id) FROM t WHERE n IN (1, 2, 3)").await, "103");
+}
