@@ -15,15 +15,15 @@ use std::{
     time::Duration,
 };
 
+use catalog::{
+    error::SqlResult,
+    garbage::{self, Garbage},
+    store,
+};
 use futures::FutureExt;
 
 use crate::{
     backup::hold,
-    catalog::{
-        garbage::{self, Garbage},
-        store,
-    },
-    error::SqlResult,
     gateway::{Gateway, GatewayConfig},
 };
 

@@ -10,6 +10,18 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Database, LeasedCatalog,
+    access::{Securable, denied},
+    acl,
+    changes::Changes,
+    error::{SqlError, SqlResult, SqlState},
+    ids::Ids,
+    planted::Plant,
+    role::{MONITOR, POSTGRES},
+    store,
+    table_locks::{Modes, SessionId, record::Holder},
+};
 use futures::FutureExt;
 use proto::{
     KeyRange, keyspace,
@@ -17,26 +29,14 @@ use proto::{
 };
 
 use crate::{
-    access::{Securable, denied},
     advisory::Advisory,
-    catalog::{
-        CatalogSnapshot, Database, LeasedCatalog, acl,
-        changes::Changes,
-        ids::Ids,
-        role::{MONITOR, POSTGRES},
-        store,
-    },
     counters::{Counters, statements::Statements},
-    error::{SqlError, SqlResult, SqlState},
     garbage,
     login::{self, Applicant, Proof},
     notify::Channels,
-    planted::Plant,
-    sequence::Pools,
-    sequence::Sequences,
+    sequence::{Pools, Sequences},
     session::{Backend, Session, Startup, backend::Backends, plan::StatementPlanner, search_path::SeenCatalogs},
     statistics::Statistics,
-    table_locks::{Modes, SessionId, record::Holder},
     work::RowIds,
 };
 
@@ -169,15 +169,12 @@ impl Gateway {
     /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
     pub async fn administer(self: &Arc<Self>, statement: &str) -> SqlResult<()> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
-        let database = crate::ddl::database::resolve(&catalog.current(), POSTGRES)?;
+        let database = catalog.current().database(POSTGRES)?;
         let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         let startup = Startup { user: POSTGRES.into(), database: POSTGRES.into(), parameters, ..Startup::default() };
-        let mut session = Session::new(
-            Arc::clone(self),
-            Arc::clone(catalog),
-            (&startup, crate::catalog::role::POSTGRES_OID, database),
-        )?;
+        let mut session =
+            Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))?;
         let done = async {
             session.simple(statement).await?;
             while session.next().await?.is_some() {}

@@ -15,30 +15,25 @@
 //! ```
 //!
 //! One planner serves all statements, and the plan of a statement's shape is kept: its literals are parameters. [`types`]
-//! holds PostgreSQL's types with their oids and their text and binary forms; [`error`] its error codes.
+//! holds PostgreSQL's types with their oids and their text and binary forms; [`catalog::error`] its error codes.
 //!
 //! What it does not do: frame messages (`server::pgwire`), route keys to regions or commit (`kv`), keep rows anywhere
 //! but in `kv`. What is missing answers SQLSTATE 0A000 and names itself.
 
-pub mod access;
 pub mod advisory;
 pub mod backup;
-pub mod catalog;
 pub mod codec;
 pub mod copy;
 pub mod counters;
 pub mod ddl;
 pub mod dml;
-pub mod error;
 pub mod eval;
 mod garbage;
 pub mod gateway;
 pub mod keyplan;
 pub mod login;
 pub mod memory;
-pub mod name;
 pub mod notify;
-pub mod planted;
 pub mod query;
 pub mod reader;
 pub mod row_engine;
@@ -47,10 +42,13 @@ pub mod session;
 pub mod statement;
 pub mod statistics;
 pub mod table_locks;
-pub mod types;
 pub mod work;
 
-pub use error::{Report, Severity, SqlError, SqlResult, SqlState};
+pub use catalog::{
+    self,
+    error::{Report, Severity, SqlError, SqlResult, SqlState},
+    planted, types,
+};
 pub use gateway::{Gateway, GatewayConfig};
 pub use login::{Applicant, Proof, Verifier};
 pub use reader::Reader;

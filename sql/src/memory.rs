@@ -9,7 +9,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState};
 
 /// A transaction asks for the process's size whenever it has grown by so many bytes.
 const STEP_BYTES: i64 = 4 << 20;
@@ -45,7 +45,7 @@ pub(crate) fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce(
         account.add(grown);
         let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Ordering::Relaxed));
-        if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(crate::row_engine::outside)
+        if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(catalog::error::outside)
     };
     pg::interrupt::checked(check, compute)
 }

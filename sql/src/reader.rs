@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use catalog::{TableDescriptor, system::oids};
+
 use crate::{
-    catalog::TableDescriptor,
     counters::{Counter, Counters},
-    query::{catalog::oids, profile::Profile},
+    query::profile::Profile,
 };
 
 /// The transactions a statement reads through, by the storage id of the table. Cheap to clone.

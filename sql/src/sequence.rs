@@ -20,13 +20,13 @@ use std::{
     },
 };
 
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    sequence::Sequence,
+    store,
+};
 use lru::LruCache;
 use parking_lot::Mutex;
-
-use crate::{
-    catalog::{sequence::Sequence, store},
-    error::{SqlError, SqlResult, SqlState},
-};
 
 /// Sequences a node has values of; of one that is used least the values are lost.
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");

@@ -2,20 +2,22 @@
 
 use std::{ops::Range, sync::Arc};
 
+use catalog::{
+    Table,
+    error::SqlResult,
+    planted::Plant,
+    types::{Datum, FormatSettings},
+};
 use parking_lot::Mutex;
 
 use crate::{
-    catalog::Table,
     dml::{
         Certainty, Integrity, Links, Pair, RowLocking,
         foreign::{self, Later},
     },
-    error::SqlResult,
     eval::Env,
-    planted::Plant,
     reader::Reader,
     sequence::Sequences,
-    types::{Datum, FormatSettings},
 };
 
 /// One statement's surroundings.

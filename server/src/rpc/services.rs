@@ -17,7 +17,7 @@ use proto::{
         StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
-use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, name::quoted};
+use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{

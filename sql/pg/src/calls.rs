@@ -45,7 +45,7 @@ impl Functions for Users {
     ) -> Result<Vec<Value>> {
         let call = rupg_func::Call { session: here, args: types, ret: gives, variadic: false, want: None };
         if let Some(name) = crate::own::of_extension(function) {
-            return here.host.call(name, types, arguments, gives).map(|value| vec![value]);
+            return here.host().call(name, types, arguments, gives).map(|value| vec![value]);
         }
         if let Some(values) = extensions::call(function, &call, arguments) {
             return values;

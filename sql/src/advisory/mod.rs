@@ -26,6 +26,11 @@ pub mod name;
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use catalog::{
+    LeasedCatalog,
+    error::{SqlError, SqlResult, SqlState},
+    planted::{Plant, Planted},
+};
 use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
@@ -35,12 +40,7 @@ use parking_lot::Mutex;
 
 use self::holders::{Held, Holder, MAX_HOLDERS, decode, encode};
 pub use self::{holders::Scope, name::Name};
-use crate::{
-    catalog::LeasedCatalog,
-    error::{SqlError, SqlResult, SqlState},
-    gateway::GatewayConfig,
-    planted::{Plant, Planted},
-};
+use crate::gateway::GatewayConfig;
 
 /// Locks of one session at most, each with a row in some leader's memory.
 const MAX_LOCKS: usize = 10_000;

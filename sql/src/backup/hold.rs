@@ -9,15 +9,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store::{BACKUP_HOLDS, commit, number},
+};
 use kv::{Client, ScanOptions};
 use proto::{
     Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
-};
-
-use crate::{
-    catalog::store::{BACKUP_HOLDS, commit, number},
-    error::{SqlError, SqlResult, SqlState},
 };
 
 /// A hold that is not renewed for so long may be removed. Several fail-overs fit in.

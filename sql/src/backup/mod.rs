@@ -16,17 +16,14 @@ mod restore;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use catalog::{CatalogSnapshot, descriptor::TEMPORARY, error::SqlResult, garbage, store};
 use kv::{Rows, Run, ScanOptions, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
 };
 
-use crate::{
-    Gateway, SqlResult,
-    catalog::{CatalogSnapshot, descriptor::TEMPORARY, garbage, store},
-    session::simple::others_first,
-};
+use crate::{Gateway, session::simple::others_first};
 
 /// A run ends with the row that brings it to so many bytes.
 const RUN_BYTES: usize = 16 << 20;

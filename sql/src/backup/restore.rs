@@ -4,6 +4,11 @@
 //! `NEXT_ID` has the value `RESTORING` until the catalog is written, and no object can be made in that time.
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    role::LAST_SYSTEM_OID,
+    store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
+};
 use kv::{CommitOptions, Floor, Run, Txn};
 use proto::{
     Timestamp,
@@ -11,15 +16,7 @@ use proto::{
 };
 
 use super::{catalog_ranges, catalog_rows, data_ranges};
-use crate::{
-    Gateway,
-    catalog::{
-        role::LAST_SYSTEM_OID,
-        store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
-    },
-    error::{SqlError, SqlResult, SqlState},
-    session::regions,
-};
+use crate::{Gateway, session::regions};
 
 /// Ids that PD gives in one request at most.
 const IDS_AT_ONCE: u64 = 1 << 20;

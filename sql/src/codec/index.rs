@@ -20,29 +20,30 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use datafusion::sql::sqlparser::ast::Expr;
+use catalog::{
+    TableDescriptor,
+    descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
+    error::{SqlError, SqlResult, SqlState},
+    expression::parsed,
+    foreign_key::Deferral,
+    name::quoted,
+    types::{ColumnType, Datum, FormatSettings, PgType, values},
+};
 use pg::probes::IndexDefinition;
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
 };
+use sqlparser::ast::Expr;
 
 use super::{
     key::{self, KeyColumn},
     table::bounded,
 };
 use crate::{
-    catalog::{
-        TableDescriptor,
-        descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
-        foreign_key::Deferral,
-    },
-    ddl::check::{self, parsed},
-    error::{SqlError, SqlResult, SqlState},
+    ddl::check,
     eval::{Env, Scalar},
-    name::quoted,
     row_engine::Expression,
-    types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 
 /// The format of an entry's value.
@@ -378,7 +379,8 @@ fn corrupt(what: &str) -> SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{catalog::ColumnDescriptor, codec::TableCodec, types::PgType};
+    use crate::codec::TableCodec;
+    use catalog::{ColumnDescriptor, types::PgType};
 
     fn table(unique: bool) -> TableDescriptor {
         let index = IndexDescriptor {

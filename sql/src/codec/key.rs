@@ -15,8 +15,7 @@
 //! Text orders by bytes (collation "C"). `char(n)` comes without trailing blanks, as PostgreSQL compares it.
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
 };

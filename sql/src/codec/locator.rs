@@ -9,15 +9,15 @@
 //! A locator stays the same as long as its row keeps its key. Two hashed keys may share a locator, so whoever writes must check that.
 
 use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, PgType},
+};
 use pg::Value;
 use sha2::{Digest, Sha256};
 
 use super::TableCodec;
-use crate::{
-    catalog::TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
-    types::{Datum, PgType},
-};
 
 /// Numbers below this one are keys.
 const EXACT: u64 = 1 << 46;
@@ -89,7 +89,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::catalog::ColumnDescriptor;
+    use catalog::ColumnDescriptor;
 
     proptest! {
         #[test]

@@ -13,8 +13,7 @@
 //! A field says how long it is without its column's type, so that columns which were dropped are stepped over.
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Decimal, PgType, Text},
 };
@@ -277,7 +276,7 @@ mod tests {
             let value = Bytes::from(bytes);
             let mut fields = Fields::new(&value).unwrap();
             while let Ok(Some(header)) = fields.next_header() {
-                if fields.datum(&header, crate::types::TYPES[kind].pg_type).is_err() {
+                if fields.datum(&header, catalog::types::TYPES[kind].pg_type).is_err() {
                     break;
                 }
             }

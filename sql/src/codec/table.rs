@@ -1,13 +1,17 @@
 //! Rows of one table to keys and values and back. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
-
-use super::{key, key::KeyColumn, row};
-use crate::{
-    catalog::{ColumnDescriptor, TableDescriptor, descriptor::PRIMARY_INDEX},
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    descriptor::PRIMARY_INDEX,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, FormatSettings, PgType, binary},
+};
+use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
+
+use super::{
+    key::{self, KeyColumn},
+    row,
 };
 
 /// A column as the codec sees it.
@@ -39,7 +43,7 @@ pub struct TableCodec {
 impl TableCodec {
     /// For a table.
     pub fn new(table: &TableDescriptor) -> Self {
-        let column = |(at, column): (usize, &crate::catalog::ColumnDescriptor)| {
+        let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
             let pg_type = column.column_type.pg_type;
             // −0 and 0 share a key, so the key does not give floats back exactly. The same holds for canonical values.
             let in_key = !matches!(pg_type, PgType::Float4 | PgType::Float8)

@@ -1,12 +1,10 @@
 //! A line to its fields. PURE.
 
 use bytes::{Bytes, BytesMut};
+use catalog::error::SqlResult;
 
 use super::bad_format;
-use crate::{
-    error::SqlResult,
-    statement::copy::{Kind, Layout},
-};
+use crate::statement::copy::{Kind, Layout};
 
 /// Adds the fields of a line to `fields`, `most` of them at most: `None` is NULL, which is what looks like [`Layout::null`] as it stands
 /// there. Fields without escapes or quotes share the line's buffer. 22P04 for a quote without an end.

@@ -3,19 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::{ColumnType, Datum, FormatSettings, binary, text, values},
+};
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
-    catalog::Table,
     ddl::default,
     dml::Target,
-    error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar, cast},
     statement::{
         CopyStatement,
         copy::{Header, Kind, Layout},
     },
-    types::{ColumnType, Datum, FormatSettings, binary, text, values},
 };
 
 /// Most characters of a line or value that an error shows, as in PostgreSQL.

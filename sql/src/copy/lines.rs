@@ -4,9 +4,9 @@
 //! is; in CSV quotes do that with what is between them. The line `\.` is the end; what follows it is dropped.
 
 use bytes::{Bytes, BytesMut};
+use catalog::error::{SqlError, SqlResult};
 
 use super::{bad_format, check_length};
-use crate::error::{SqlError, SqlResult};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LineEnd {

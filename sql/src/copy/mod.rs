@@ -20,12 +20,12 @@ pub mod tuples;
 pub use input::Input;
 pub use out::RowWriter;
 
-use crate::{
-    catalog::TableDescriptor,
-    codec::row::MAX_ROW_BYTES,
+use catalog::{
+    TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    statement::copy::Columns,
 };
+
+use crate::{codec::row::MAX_ROW_BYTES, statement::copy::Columns};
 
 /// Longest line or tuple, in bytes: the longest row with each of its bytes written as an escape of four.
 pub const MAX_LINE_BYTES: usize = 4 * MAX_ROW_BYTES;

@@ -1,14 +1,14 @@
 //! Rows out as lines or tuples. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use super::{forced, tuples::SIGNATURE};
-use crate::{
-    catalog::TableDescriptor,
+use catalog::{
+    TableDescriptor,
     error::SqlResult,
-    statement::copy::{Header, Kind, Layout},
     types::{ColumnType, Datum, FormatSettings, binary, text},
 };
+
+use super::{forced, tuples::SIGNATURE};
+use crate::statement::copy::{Header, Kind, Layout};
 
 /// Writes rows so that [`super::Input`] reads them back.
 ///

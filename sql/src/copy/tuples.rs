@@ -7,9 +7,9 @@
 //! ```
 
 use bytes::{Buf, Bytes, BytesMut};
+use catalog::error::SqlResult;
 
 use super::{bad_format, check_length};
-use crate::error::SqlResult;
 
 /// What a file begins with.
 pub const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";

@@ -14,10 +14,9 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
+use catalog::{CatalogSnapshot, error::SqlResult, system::oids};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
-
-use crate::{catalog::CatalogSnapshot, error::SqlResult, query::catalog::oids};
 
 /// What is counted, and under which oid. Messages have the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,12 +9,13 @@ use std::{
     time::Duration,
 };
 
+use catalog::{CatalogSnapshot, error::SqlResult};
 use lru::LruCache;
 use parking_lot::Mutex;
 use pg::ObjectKind;
 use proto::wire::{StatementStatus, StatementsRequest, gateway_request::Body};
 
-use crate::{catalog::CatalogSnapshot, error::SqlResult, query::normalise};
+use crate::query::normalise;
 
 /// The extension that turns the counting on.
 const EXTENSION: &str = "pg_stat_statements";

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    Identity, Object, Table,
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::quoted,
+};
 use pg::{
     ObjectKind, TableAction, TableChange, TableName,
     alter_table::{ColumnChange, Switched},
@@ -11,12 +18,6 @@ use super::{
     Pending, alter,
     family::{self, Place},
     foreign_key, hint, sequence,
-};
-use crate::{
-    access::denied,
-    catalog::{Identity, Object, Table, foreign_key::Deferral},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
 };
 
 /// IF EXISTS makes a notice of an error.
@@ -97,7 +98,7 @@ async fn change_identity(
     change: &ColumnChange,
 ) -> SqlResult<Option<SqlError>> {
     let mut new = foreign_key::next(table);
-    let column = &mut new.columns[alter::place_of(table, name)?];
+    let column = &mut new.columns[table.place_of(name)?];
     let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() else {
         return skipped(is_not(table, name, "an identity column"), *change == ColumnChange::DropIdentity(true));
     };
@@ -122,7 +123,7 @@ fn drop_expression(
     (if_exists, only): (bool, bool),
 ) -> SqlResult<Option<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
-    if table.columns[alter::place_of(table, name)?].generated.is_none() {
+    if table.columns[table.place_of(name)?].generated.is_none() {
         return skipped(is_not(table, name, "a stored generated column"), if_exists);
     }
     if only && !table.family.children.is_empty() {
@@ -137,7 +138,7 @@ fn drop_expression(
     }
     for member in catalog.descendants(table.id) {
         let mut new = foreign_key::next(member);
-        new.columns[alter::place_of(member, name)?].generated = None;
+        new.columns[member.place_of(name)?].generated = None;
         pending.put(Arc::new(new));
     }
     Ok(None)

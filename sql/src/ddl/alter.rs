@@ -9,39 +9,40 @@
 
 use std::{ops::ControlFlow, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     self, AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, DropBehavior, Expr, GeneratedAs, Ident,
     RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
 };
 
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Identity, Object, SequenceDescriptor, Table, TableDescriptor,
+    access::{Securable, roles},
+    annotation::Topic,
+    descriptor::{MAX_COLUMNS, PRIMARY_INDEX},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    expression::{self, columns_of},
+    name::{RelationName, folded, quoted},
+    protection::Protection,
+    store,
+    types::{ColumnType, FormatSettings, PgType},
+};
 use pg::ObjectKind;
 
 use super::{
     Pending,
-    check::{self, Check, columns_of},
+    check::{self, Check},
     column::{self, Definition, Draws},
     constraint::{self, Alone, Dropping},
     create_table, default, foreign_key, index, object, owner, primary_key,
     rewrite::{Rewrite, Source, rewrite},
-    role, validate,
+    validate,
 };
 use crate::{
-    access::Securable,
-    catalog::{
-        CatalogSnapshot, ColumnDescriptor, Identity, Object, SequenceDescriptor, Table, TableDescriptor,
-        annotation::Topic,
-        descriptor::{MAX_COLUMNS, PRIMARY_INDEX},
-        protection::Protection,
-        store,
-    },
     codec::table::alone,
-    error::{Severity, SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
     gateway::Gateway,
-    name::{RelationName, folded, quoted},
     row_engine::Expression,
     statement::{Command, parse_one, sequence::identity_options, type_names},
-    types::{ColumnType, FormatSettings, PgType},
 };
 
 /// What a change may ask of its statement.
@@ -56,16 +57,6 @@ pub struct Altering<'a> {
 
 fn notice(state: SqlState, message: String) -> Vec<SqlError> {
     vec![SqlError::notice(Severity::Notice, state, message)]
-}
-
-fn unknown_column(table: &TableDescriptor, name: &str) -> SqlError {
-    let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-    SqlError::new(SqlState::UNDEFINED_COLUMN, message)
-}
-
-/// The position of a visible column. 42703.
-pub fn place_of(table: &TableDescriptor, name: &str) -> SqlResult<usize> {
-    table.position(name).filter(|at| !table.columns[*at].hidden).ok_or_else(|| unknown_column(table, name))
 }
 
 impl Altering<'_> {
@@ -310,7 +301,7 @@ impl Altering<'_> {
         name: &str,
         how: Dropping,
     ) -> SqlResult<Vec<SqlError>> {
-        let at = match place_of(table, name) {
+        let at = match table.place_of(name) {
             Ok(at) => at,
             Err(error) if how.if_exists => {
                 return Ok(notice(SqlState::SUCCESS, format!("{}, skipping", error.message)));
@@ -353,7 +344,7 @@ impl Altering<'_> {
         let Some(table) = now(pending) else { return Ok(notices) };
         let kept: Vec<usize> = (0..table.columns.len()).filter(|other| *other != at).collect();
         let mut new = foreign_key::next(&table).with_columns(&kept);
-        let reads = |text: &String| check::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
+        let reads = |text: &String| expression::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
         new.checks.retain(|check| !reads(&check.expr));
         super::special_index::remove(pending, &mut new, |index| {
             index.keys.iter().map(|key| &key.expr).chain(&index.predicate).any(reads)
@@ -376,7 +367,7 @@ impl Altering<'_> {
         name: &str,
         operation: &AlterColumnOperation,
     ) -> SqlResult<()> {
-        let at = place_of(table, name)?;
+        let at = table.place_of(name)?;
         let mut new = foreign_key::next(table);
         let column = &mut new.columns[at];
         let of_default =
@@ -465,7 +456,8 @@ impl Altering<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
-        let named = |text: &String| check::parsed(text).is_none_or(|expr| columns_of(&expr).contains(&column.name));
+        let named =
+            |text: &String| expression::parsed(text).is_none_or(|expr| columns_of(&expr).contains(&column.name));
         let computed = table
             .special_indexes
             .iter()
@@ -474,7 +466,7 @@ impl Altering<'_> {
         let compile_checks = |new: &TableDescriptor| {
             new.checks
                 .iter()
-                .filter_map(|known| check::parsed(&known.expr))
+                .filter_map(|known| expression::parsed(&known.expr))
                 .try_for_each(|expr| check::compile(&expr, new).map(drop))
         };
         if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
@@ -519,7 +511,7 @@ fn keys_on_column(
 
 /// Refuses a change of a column that a generated column reads.
 fn check_not_generating(table: &TableDescriptor, name: &str, verb: &str, state: SqlState) -> SqlResult<()> {
-    let reads = |text: &str| check::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
+    let reads = |text: &str| expression::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
     match table.columns.iter().find(|column| column.generated.as_deref().is_some_and(reads)) {
         Some(generated) => Err(SqlError::new(state, format!("cannot {verb} a column used by a generated column"))
             .with_detail(format!("Column \"{name}\" is used by generated column \"{}\".", generated.name))),
@@ -586,7 +578,7 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
     }
     match (from.precision_scale(), to.precision_scale()) {
         (Some((now, scale)), Some((then, other))) => scale == other && now <= then,
-        (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == crate::types::NO_TYPE_MOD,
+        (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == catalog::types::NO_TYPE_MOD,
         _ => false,
     }
 }
@@ -605,7 +597,7 @@ pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize
 }
 
 fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
-    let at = place_of(table, old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
+    let at = table.place_of(old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
     if table.position(&name).is_some() {
         let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
@@ -625,7 +617,7 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
         .iter_mut()
         .chain(new.family.partition.iter_mut().map(|partition| &mut partition.constraint));
     for text in checks.chain(generated).chain(keys).chain(partitions) {
-        let Some(mut expr) = check::parsed(text) else { continue };
+        let Some(mut expr) = expression::parsed(text) else { continue };
         rename_in(&mut expr, old, &name);
         *text = expr.to_string();
     }
@@ -763,7 +755,7 @@ fn change_owner(pending: &mut Pending, table: &Table, to: &ast::Owner) -> SqlRes
         ast::Owner::SessionUser => pg::RoleName::Session,
         ast::Owner::CurrentRole | ast::Owner::CurrentUser => pg::RoleName::Current,
     };
-    owner::alter(pending, &Securable::table(table), role::resolve(&pending.catalog, &to)?).map(drop)
+    owner::alter(pending, &Securable::table(table), roles::resolve(&pending.catalog, &to)?).map(drop)
 }
 
 /// 0A000 that names the change.

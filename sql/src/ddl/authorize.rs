@@ -5,21 +5,23 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    access::{Class, Securable, denied},
+    acl,
+    descriptor::PUBLIC_SCHEMA,
+    error::{SqlError, SqlResult},
+    name::{RelationName, folded, quoted},
+    names,
+};
+use pg::{DatabaseStatement, Defined, ObjectKind, authority::Authority};
+use sqlparser::ast::{
     AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption, DataType, ForeignKeyConstraint,
     ObjectName, ObjectType, Statement, TableConstraint, Truncate, TruncateIdentityOption,
 };
-use pg::{DatabaseStatement, Defined, ObjectKind, authority::Authority};
 
-use super::{Pending, database, locks};
-use crate::{
-    access::{Class, Securable, denied},
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, acl, descriptor::PUBLIC_SCHEMA},
-    error::{SqlError, SqlResult},
-    name::{RelationName, folded, quoted},
-    row_engine::{RowPlan, names},
-    statement::type_names,
-};
+use super::{Pending, locks};
+use crate::{row_engine::RowPlan, statement::type_names};
 
 fn table<'a>(catalog: &'a CatalogSnapshot, name: &ObjectName) -> Option<&'a Table> {
     let name = RelationName::new(name).ok()?;
@@ -146,7 +148,7 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
         DatabaseStatement::Rename { name, .. } => (Some(name), Some("rename")),
         DatabaseStatement::Drop { name, .. } | DatabaseStatement::Other { name, .. } => (Some(name), None),
     };
-    if let Some(database) = name.and_then(|name| database::resolve(catalog, name).ok()) {
+    if let Some(database) = name.and_then(|name| catalog.database(name).ok()) {
         catalog.check_owner(&Securable::database(&database))?;
     }
     match creates.filter(|_| !catalog.roles().may_create_databases(catalog.user())) {

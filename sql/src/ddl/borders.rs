@@ -1,16 +1,18 @@
 //! Keys at which a table's regions are cut. PURE.
 
 use bytes::Bytes;
-use datafusion::sql::sqlparser::ast::Expr;
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, PgType},
+};
 use proto::keyspace;
+use sqlparser::ast::Expr;
 
 use crate::{
-    catalog::{ColumnDescriptor, TableDescriptor},
     codec::table::TableCodec,
-    error::{SqlError, SqlResult, SqlState},
     eval::{Compiler, Env, ParamTypes, Refusal},
     statement::borders::Borders,
-    types::{Datum, PgType},
 };
 
 /// Regions that one statement may ask for: each is a Raft group on three stores, and PD takes a thousand keys at a time.
@@ -174,14 +176,14 @@ mod tests {
     use crate::{
         ddl::create_table,
         statement::{self, borders::Target},
-        types::FormatSettings,
     };
+    use catalog::types::FormatSettings;
 
     /// The keys of a CREATE TABLE, decoded: the first key column of each that lies in the table.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
         let Some(split) = statement::borders::parse(sql, sql)? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };
-        let table = create_table::described(create, &crate::catalog::CatalogSnapshot::default())?;
+        let table = create_table::described(create, &catalog::CatalogSnapshot::default())?;
         let settings = FormatSettings::default();
         let found = keys(&table, &split.borders, &Env { row: &[], params: &[], now_us: 0, settings: &settings })?;
         let codec = TableCodec::new(&table);

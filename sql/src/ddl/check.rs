@@ -1,24 +1,23 @@
 //! CHECK constraints: kept as text in the descriptor, compiled where rows are written. PURE.
 
 use std::{
-    collections::BTreeSet,
     ops::ControlFlow,
     sync::{Arc, LazyLock},
 };
 
-use datafusion::sql::sqlparser::{
-    ast::{BinaryOperator, CheckConstraint, Expr, Ident, UnaryOperator, visit_expressions},
-    dialect::PostgreSqlDialect,
-    parser::Parser,
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    expression::{columns_of, parsed},
+    name::folded,
+    types::{Datum, FormatSettings, PgType},
 };
+use sqlparser::ast::{BinaryOperator, CheckConstraint, Expr, UnaryOperator, visit_expressions};
 
 use crate::{
-    catalog::{CatalogSnapshot, TableDescriptor, descriptor::CheckDescriptor},
-    error::{SqlError, SqlResult, SqlState},
     eval::{Compiler, Env, ParamTypes, Refusal, Scalar},
-    name::folded,
     row_engine::Expression,
-    types::{Datum, FormatSettings, PgType},
 };
 
 /// What expressions read that depend on no session.
@@ -97,25 +96,6 @@ pub fn described(
         }
     };
     Ok(CheckDescriptor { id, name, expr: said.expr.to_string(), not_valid: false, no_inherit: said.no_inherit })
-}
-
-/// A constraint's expression as the descriptor keeps it.
-pub fn parsed(text: &str) -> Option<Expr> {
-    Parser::new(&PostgreSqlDialect {}).try_with_sql(text).and_then(|mut parser| parser.parse_expr()).ok()
-}
-
-/// Names of the columns that it reads.
-pub fn columns_of(expr: &Expr) -> BTreeSet<String> {
-    let mut columns = BTreeSet::new();
-    let _ = visit_expressions(expr, |part| {
-        match part {
-            Expr::Identifier(name) => drop(columns.insert(folded(name))),
-            Expr::CompoundIdentifier(parts) => columns.extend(parts.last().map(|name: &Ident| folded(name))),
-            _ => {}
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    columns
 }
 
 /// A query stands in the expression.

@@ -1,18 +1,22 @@
 //! Column definitions of CREATE TABLE. PURE.
 
-use datafusion::sql::sqlparser::ast::{
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Identity,
+    descriptor::ROW_ID_COLUMN,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::folded,
+    system::oids,
+    types::{ColumnType, NO_TYPE_MOD, PgType, TypeRow},
+};
+use sqlparser::ast::{
     self, ColumnDef, ColumnOption, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GeneratedAs, Ident, Value,
 };
 
 use super::{check::Said, default, foreign_key};
-use crate::{
-    catalog::{CatalogSnapshot, ColumnDescriptor, Identity, descriptor::ROW_ID_COLUMN, foreign_key::Deferral},
-    error::{SqlError, SqlResult, SqlState},
-    name::folded,
-    query::catalog::oids,
-    statement::sequence::{SequenceOptions, identity_options},
-    statement::type_names,
-    types::{ColumnType, NO_TYPE_MOD, PgType, TypeRow},
+use crate::statement::{
+    sequence::{SequenceOptions, identity_options},
+    type_names,
 };
 
 /// A column and what else its definition asks for.

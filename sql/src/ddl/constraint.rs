@@ -2,8 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use datafusion::sql::sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::{CheckDescriptor, PRIMARY_INDEX},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::folded,
+    store::{self, rows_of},
+};
 use kv::Txn;
+use sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
 
 use super::{
     Pending,
@@ -11,19 +19,7 @@ use super::{
     create_table::Key,
     foreign_key, index, primary_key, validate,
 };
-use crate::{
-    catalog::{
-        Table, TableDescriptor,
-        descriptor::{CheckDescriptor, PRIMARY_INDEX},
-        foreign_key::Deferral,
-        store,
-        store::rows_of,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::folded,
-    session::cancel::Guard,
-};
+use crate::{gateway::Gateway, session::cancel::Guard};
 
 /// The transaction that a change of the schema is part of.
 pub struct Alone {

@@ -2,9 +2,20 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{
-    self, ColumnOption, CreateTable, Expr, PrimaryKeyConstraint, Statement, TableConstraint,
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
+    annotation::Topic,
+    descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    family::OnCommit,
+    foreign_key::Deferral,
+    name::{RelationName, folded, quoted},
+    sequence::Owner,
+    store,
+    system::oids,
+    types::PgType,
 };
+use sqlparser::ast::{self, ColumnOption, CreateTable, Expr, PrimaryKeyConstraint, Statement, TableConstraint};
 
 use super::{
     Pending,
@@ -13,24 +24,7 @@ use super::{
     foreign_key,
     index::{self, Unique},
 };
-use crate::{
-    catalog::{
-        CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
-        annotation::Topic,
-        descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
-        family::OnCommit,
-        foreign_key::Deferral,
-        sequence::Owner,
-        store,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::{RelationName, folded, quoted},
-    query::catalog::oids,
-    row_engine::Expression,
-    statement::sequence::SequenceOptions,
-    types::PgType,
-};
+use crate::{gateway::Gateway, row_engine::Expression, statement::sequence::SequenceOptions};
 
 /// A notice for the client, when there is one.
 pub type Notice = Option<SqlError>;

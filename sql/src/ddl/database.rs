@@ -1,18 +1,19 @@
 //! CREATE, DROP and ALTER DATABASE (PostgreSQL 23).
 //!
-//! A new database is an object that all databases have in their catalogs; its schemas are there from then on ([`crate::catalog::database`]).
+//! A new database is an object that all databases have in their catalogs; its schemas are there from then on ([`catalog::database`]).
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Database, ObjectDescriptor, Roles,
+    access::{Securable, roles},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    protection::Protection,
+};
 use pg::{DatabaseStatement, ObjectKind, RoleName};
 
-use super::{Pending, role};
-use crate::{
-    access::Securable,
-    catalog::{CatalogSnapshot, Database, ObjectDescriptor, Roles, protection::Protection},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-};
+use super::Pending;
+use crate::gateway::Gateway;
 
 /// Where texts are ordered by their bytes.
 const BYTEWISE: [&str; 6] = ["c", "posix", "c.utf8", "c.utf-8", "ucs_basic", ""];
@@ -21,13 +22,8 @@ fn missing(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
 }
 
-/// The database of that name; 3D000.
-pub fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
-    catalog.databases().find(|known| known.name == *name).ok_or_else(|| missing(name))
-}
-
 fn check_free(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
-    match resolve(catalog, name) {
+    match catalog.database(name) {
         Ok(_) => Err(SqlError::new(SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists"))),
         Err(_) => Ok(()),
     }
@@ -42,7 +38,7 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
         DatabaseStatement::Create { name, owner, template, encoding, collation, is_template, connection_limit } => {
-            let owner = role::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
+            let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
             check_free(&pending.catalog, name)?;
             self::template(all, template.as_deref())?;
@@ -66,7 +62,7 @@ pub async fn run(
                 extension: None,
             }));
             pending.protect(
-                &Securable::database(&resolve(&pending.catalog, name)?),
+                &Securable::database(&pending.catalog.database(name)?),
                 Protection { owner, ..Protection::default() },
             );
             limit_connections(pending, id, *connection_limit);
@@ -74,7 +70,7 @@ pub async fn run(
             Ok(other.map(ordered_by_bytes).into_iter().collect())
         }
         DatabaseStatement::Rename { name, to } => {
-            if resolve(&pending.catalog, name)?.id == pending.catalog.searched().database {
+            if pending.catalog.database(name)?.id == pending.catalog.searched().database {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
             }
             let database = changed(&pending.catalog, name)?;
@@ -96,7 +92,7 @@ pub async fn run(
             Err(error) => Err(error),
         },
         DatabaseStatement::Other { name, connection_limit, .. } => {
-            limit_connections(pending, resolve(&pending.catalog, name)?.id, *connection_limit);
+            limit_connections(pending, pending.catalog.database(name)?.id, *connection_limit);
             Ok(Vec::new())
         }
     }
@@ -114,7 +110,7 @@ fn limit_connections(pending: &mut Pending, database: u32, limit: Option<i32>) {
 pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Database> {
     let name = name.unwrap_or("template1");
     let message = format!("template database \"{name}\" does not exist");
-    resolve(catalog, name).map_err(|_| SqlError::new(SqlState::INVALID_CATALOG_NAME, message))
+    catalog.database(name).map_err(|_| SqlError::new(SqlState::INVALID_CATALOG_NAME, message))
 }
 
 fn ordered_by_bytes(collation: &String) -> SqlError {
@@ -124,7 +120,7 @@ fn ordered_by_bytes(collation: &String) -> SqlError {
 
 /// One that may be dropped or renamed.
 fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
-    let database = resolve(catalog, name)?;
+    let database = catalog.database(name)?;
     if database.id == catalog.searched().database {
         let message = "cannot drop the currently open database";
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::{ast::Expr, dialect::PostgreSqlDialect, parser::Parser};
+use catalog::{
+    Callable, ColumnDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+};
+use sqlparser::{ast::Expr, dialect::PostgreSqlDialect, parser::Parser};
 
 use super::check::has_subquery;
 use crate::{
-    catalog::{Callable, ColumnDescriptor},
-    error::{SqlError, SqlResult, SqlState},
     eval::{Compiler, ParamTypes, Refusal, Scalar},
     row_engine::Expression,
 };

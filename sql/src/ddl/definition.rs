@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use pg::Like;
-
-use crate::{
-    catalog::{CatalogSnapshot, ColumnDescriptor, Identity, Table},
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Identity, Table,
     name::quoted,
-    query::catalog::{functions, made, oids},
+    system::{functions, made, oids},
     types::Datum,
 };
+use pg::Like;
 
 /// Definitions of a table.
 #[derive(Default)]

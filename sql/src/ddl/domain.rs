@@ -2,6 +2,14 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    descriptor::CheckDescriptor,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    expression,
+    name::quoted,
+    names,
+};
 use pg::{
     ObjectKind,
     domains::{AlterDomain, DomainChange},
@@ -9,12 +17,6 @@ use pg::{
 };
 
 use super::{Pending, alter, check, family::Place, object, validate};
-use crate::{
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table, descriptor::CheckDescriptor},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
-    row_engine::names,
-};
 
 /// The type that the statement names. 42704.
 pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<&'a Object> {
@@ -98,7 +100,7 @@ async fn check_rows(
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let mut expr = check::parsed(condition)
+    let mut expr = expression::parsed(condition)
         .ok_or_else(|| SqlError::unsupported("this condition for a domain that a column has"))?;
     alter::rename_in(&mut expr, "value", &column.name);
     let described = CheckDescriptor::unnamed(expr.to_string());

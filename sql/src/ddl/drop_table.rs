@@ -1,15 +1,15 @@
 //! DROP TABLE.
 
-use datafusion::sql::sqlparser::ast::ObjectName;
+use sqlparser::ast::ObjectName;
 
-use pg::ObjectKind;
-
-use super::{Pending, constraint, family, foreign_key, object};
-use crate::{
-    catalog::TableDescriptor,
+use catalog::{
+    TableDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
 };
+use pg::ObjectKind;
+
+use super::{Pending, constraint, family, foreign_key, object};
 
 /// Drops tables in `pending`; notices for those that are missing under IF EXISTS, and for foreign keys of other tables that go with
 /// them under CASCADE. 2BP01 for a table that others reference.
@@ -107,7 +107,7 @@ pub fn drop(
             (object, on)
         });
         let made = object::with_users(&pending.catalog, made.collect())?;
-        let is_declared = |(child, id, _): &&(crate::catalog::Table, u32, String)| {
+        let is_declared = |(child, id, _): &&(catalog::Table, u32, String)| {
             child.foreign_keys.iter().any(|key| key.id == *id && pending.catalog.inherited_key(child, key).is_none())
         };
         let declared = Vec::from_iter(keys.iter().filter(is_declared).cloned());

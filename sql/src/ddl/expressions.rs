@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    names,
+};
 use pg::ObjectKind;
 
 use super::{Pending, foreign_key, object::described};
-use crate::{
-    catalog::{CatalogSnapshot, Object, Sequence, Table, TableDescriptor},
-    error::{SqlError, SqlResult, SqlState},
-    row_engine::{Expression, names},
-};
+use crate::row_engine::Expression;
 
 /// The expressions of a table that may name a type or a function.
 fn naming<'a>(table: &'a Table, object: &Object) -> Vec<&'a str> {

@@ -5,24 +5,23 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    access::{Securable, all_privileges},
+    acl,
+    descriptor::{PUBLIC_SCHEMA, SpecialIndex},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    names,
+    protection::Protection,
+};
 use pg::{
     ObjectKind,
     extensions::{Create, Extension, Statement},
 };
 
 use super::{Pending, constraint, foreign_key, object};
-use crate::{
-    access::{Securable, all_privileges},
-    catalog::{
-        CatalogSnapshot, Object, ObjectDescriptor, Table, acl,
-        descriptor::{PUBLIC_SCHEMA, SpecialIndex},
-        protection::Protection,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::quoted,
-    row_engine::names,
-};
+use crate::gateway::Gateway;
 
 /// The extension that every database has.
 const LANGUAGE: &str = "plpgsql";
@@ -65,17 +64,12 @@ fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
-    let found = installed(catalog).find(|known| known.name == name).cloned();
+    let found = catalog.of_kind(pg::ObjectKind::Extension).find(|known| known.name == name).cloned();
     let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
     let (object, known) = found.ok_or_else(missing)?;
     Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
     Ok((object, known))
-}
-
-/// The installed extensions, PL/pgSQL aside.
-pub fn installed(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Object> {
-    catalog.of_kind(ObjectKind::Extension)
 }
 
 fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
@@ -97,7 +91,7 @@ async fn create(
     facts: &pg::Facts,
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
-    if name == LANGUAGE || installed(&pending.catalog).any(|known| known.name == *name) {
+    if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|known| known.name == *name) {
         let message = format!("extension \"{name}\" already exists");
         return match create.if_not_exists {
             true => Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]),

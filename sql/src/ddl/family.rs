@@ -5,26 +5,26 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{
-    ColumnDef, ColumnOption, CreateIndex, CreateTable, Ident, ObjectName, Statement, TableConstraint,
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::{CheckDescriptor, IndexDescriptor},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    family::{Family, Partition},
+    foreign_key::Deferral,
+    name::{RelationName, folded, quoted},
+    names,
+    system::oids,
+    types::PgType,
 };
 use pg::{Like, Shown, TableName};
+use sqlparser::ast::{
+    ColumnDef, ColumnOption, CreateIndex, CreateTable, Ident, ObjectName, Statement, TableConstraint,
+};
 
 use super::{Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, heirs, index, validate};
 use crate::{
-    catalog::{
-        ForeignKeyDescriptor, Table, TableDescriptor,
-        descriptor::{CheckDescriptor, IndexDescriptor},
-        family::{Family, Partition},
-        foreign_key::Deferral,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
-    name::{RelationName, folded, quoted},
-    query::catalog::oids,
-    row_engine::names,
     statement::{Command, parse_one, type_names},
-    types::PgType,
 };
 
 /// Where a change of the schema happens.
@@ -622,8 +622,8 @@ fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescript
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
-    let has_transition_rows = |object: &&crate::catalog::Object| {
-        let words = crate::catalog::directory::words(&object.statements.concat());
+    let has_transition_rows = |object: &&catalog::Object| {
+        let words = catalog::directory::words(&object.statements.concat());
         object.kind == pg::ObjectKind::Trigger && words.contains("referencing") && words.contains("row")
     };
     if let Some(trigger) = pending.catalog.users_of(table.id).find(has_transition_rows) {

@@ -11,23 +11,23 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+    garbage::{self, Garbage},
+    types::Datum,
+};
 use futures::future::try_join;
 use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
 use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
-    catalog::{
-        Table,
-        garbage::{self, Garbage},
-    },
     codec::{Entry, IndexCodec, TableCodec},
     dml::Target,
-    error::{SqlError, SqlResult},
     gateway::Gateway,
     query::scan::bounds::prefix_end,
     session::{Backend, simple::others_first},
-    types::Datum,
 };
 
 /// Bytes of entries that are sorted and written together. Twice as much is in memory; larger ones would make no faster writes, and keep

@@ -5,24 +5,22 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::{Action, Deferral},
+    name::{RelationName, folded},
+    system::oids,
+    types::PgType,
+};
+use sqlparser::ast::{
     ConstraintCharacteristics, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint, Ident,
     ReferentialAction,
 };
 
 use super::{Pending, constraint::Alone, index::joined, validate};
-use crate::{
-    catalog::{
-        CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
-        descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
-        foreign_key::{Action, Deferral},
-    },
-    error::{SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::{RelationName, folded},
-    query::catalog::oids,
-    types::PgType,
-};
+use crate::gateway::Gateway;
 
 /// A FOREIGN KEY as it was said.
 #[derive(Clone, Debug)]
@@ -194,7 +192,7 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
         match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
             true => never_sure(parent, "unique constraint"),
-            false => crate::catalog::links::no_unique_index(parent),
+            false => catalog::links::no_unique_index(parent),
         }
     })
 }

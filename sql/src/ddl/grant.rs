@@ -2,22 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable, all_privileges, default_acl, denied, roles},
+    acl::{self, Acl, AclItem, Grantors, Held, Privileges},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    names,
+    protection::{DefaultAcl, Protection},
+};
 use pg::{
     RoleName,
     access::{AclChange, ObjectName},
 };
 
-use super::{Pending, database, role};
-use crate::{
-    access::{Class, Securable, all_privileges, default_acl, denied},
-    catalog::{
-        CatalogSnapshot,
-        acl::{self, Acl, AclItem, Grantors, Held, Privileges},
-        protection::{DefaultAcl, Protection},
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    row_engine::names,
-};
+use super::Pending;
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
@@ -41,7 +39,7 @@ pub fn resolve(
                 ));
             }
         },
-        ObjectName::Plain(name) if class == Class::Database => Securable::database(&database::resolve(catalog, name)?),
+        ObjectName::Plain(name) if class == Class::Database => Securable::database(&catalog.database(name)?),
         ObjectName::Plain(name) if class == Class::Language => Securable::language(name)?,
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
         ObjectName::Typed(name) => {
@@ -123,7 +121,7 @@ pub fn run(
     if change
         .grantor
         .as_ref()
-        .map(|grantor| role::resolve(&catalog, grantor))
+        .map(|grantor| roles::resolve(&catalog, grantor))
         .transpose()?
         .is_some_and(|oid| oid != catalog.user())
     {
@@ -146,7 +144,7 @@ pub fn run(
 impl<'a> Granting<'a> {
     fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange) -> SqlResult<Self> {
         let grantees =
-            change.grantees.iter().map(|name| role::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
+            change.grantees.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
         Ok(Granting { catalog, change, grantees, warnings: Vec::new() })
     }
 
@@ -286,7 +284,7 @@ pub fn alter_defaults(
     }
     let objects = default_letter(change.class);
     for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
-        let role = role::resolve(&catalog, role)?;
+        let role = roles::resolve(&catalog, role)?;
         catalog.check_member(role)?;
         for place in &places {
             let initial = if schemas.is_empty() { default_acl(change.class, role) } else { Acl::default() };

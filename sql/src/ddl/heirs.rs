@@ -1,20 +1,18 @@
 //! Changes of a table that its partitions, and the tables that inherit from it, follow (PostgreSQL 5.10). PURE.
 
-use datafusion::sql::sqlparser::ast::{
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    annotation::Topic,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    expression::{columns_of, parsed},
+    name::folded,
+};
+use sqlparser::ast::{
     AlterColumnOperation, AlterTableOperation, ColumnDef, ColumnOption, ColumnOptionDef, DataType, Ident,
     TableConstraint,
 };
 
-use super::{
-    Pending,
-    check::{columns_of, parsed},
-    foreign_key,
-};
-use crate::{
-    catalog::{CatalogSnapshot, Table, TableDescriptor, annotation::Topic},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::folded,
-};
+use super::{Pending, foreign_key};
 
 fn refused(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)

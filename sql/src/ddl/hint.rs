@@ -1,18 +1,14 @@
-//! Hints for PostgreSQL's storage and planner. They have no effect here, and are kept as [annotations](crate::catalog::annotation). PURE.
+//! Hints for PostgreSQL's storage and planner. They have no effect here, and are kept as [annotations](catalog::annotation). PURE.
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, CreateIndex, CreateTableOptions, Expr, SqlOption};
-use pg::alter_table::{Hint, Parameter};
-
-use super::alter::place_of;
-use crate::{
-    catalog::{
-        TableDescriptor,
-        annotation::{Topic, WHOLE},
-    },
+use catalog::{
+    TableDescriptor,
+    annotation::{Topic, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, folded},
-    query::catalog::{oids, opclasses},
+    system::{oids, opclasses},
 };
+use pg::alter_table::{Hint, Parameter};
+use sqlparser::ast::{BinaryOperator, CreateIndex, CreateTableOptions, Expr, SqlOption};
 
 /// Beside those that begin with `autovacuum_` (manual, CREATE TABLE).
 const TABLE_PARAMETERS: [&str; 7] = [
@@ -113,7 +109,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
 
 /// Keeps an action of ALTER TABLE or ALTER INDEX. `relation` is the name of the table or of the index.
 pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
-    let column = |name: &str| Ok::<_, SqlError>(table.columns[place_of(table, name)?].id);
+    let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
     let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {
         Some((oid, _)) => Ok(oid.to_string()),
         None => Err(SqlError::new(

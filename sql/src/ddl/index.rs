@@ -17,32 +17,28 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use datafusion::sql::sqlparser::ast::{
-    CreateIndex, Expr, Ident, IndexColumn as IndexColumnAst, IndexType, KeyOrIndexDisplay, NullsDistinctOption,
-    ObjectName, OrderBySort, UniqueConstraint,
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    changes::Changes,
+    descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::{RelationName, folded},
+    store,
 };
 use futures::FutureExt;
 use kv::{CommitOptions, Floor};
+use sqlparser::ast::{
+    CreateIndex, Expr, Ident, IndexColumn as IndexColumnAst, IndexType, KeyOrIndexDisplay, NullsDistinctOption,
+    ObjectName, OrderBySort, UniqueConstraint,
+};
 
 use super::{
     Pending,
     constraint::{self, Alone},
     fill, foreign_key, special_index, validate,
 };
-use crate::{
-    catalog::{
-        CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
-        changes::Changes,
-        descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
-        foreign_key::Deferral,
-        store,
-    },
-    codec::IndexCodec,
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::{RelationName, folded},
-    table_locks::Ask,
-};
+use crate::{codec::IndexCodec, gateway::Gateway, table_locks::Ask};
 
 /// Pause between two attempts to change the catalog.
 const PAUSE: Duration = Duration::from_millis(10);

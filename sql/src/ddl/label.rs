@@ -3,6 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Object, Table,
+    error::{SqlError, SqlResult},
+    table_locks::Mode,
+    types::Datum,
+};
 use pg::ObjectKind;
 
 use super::{
@@ -11,13 +17,7 @@ use super::{
     foreign_key,
     rewrite::{Rewrite, Source, rewrite},
 };
-use crate::{
-    catalog::{CatalogSnapshot, Object, Table},
-    error::{SqlError, SqlResult},
-    row_engine::Expression,
-    table_locks::Mode,
-    types::Datum,
-};
+use crate::row_engine::Expression;
 
 /// A label that gets another name.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ impl Relabel {
     /// The types with the statement's name that the user may alter.
     fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
         let is_own = |known: &&Object| {
-            crate::access::Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok())
+            catalog::access::Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok())
         };
         catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)
     }

@@ -2,20 +2,21 @@
 //!
 //! Names that mean nothing lock nothing: the statement itself says so, or skips them.
 
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     AlterColumnOperation, AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, DropBehavior,
     Expr, ObjectName, ObjectType, Statement, TableConstraint,
 };
 
-use pg::{TableAction, TableChange};
-
-use super::foreign_key;
-use crate::{
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
     access::Securable,
-    catalog::{CatalogSnapshot, Table, TableDescriptor, acl},
+    acl,
     name::{RelationName, folded},
     table_locks::Mode,
 };
+use pg::{TableAction, TableChange};
+
+use super::foreign_key;
 
 /// Ids of tables and how they are locked, in the order of the statement.
 pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {

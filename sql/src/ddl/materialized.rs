@@ -9,17 +9,17 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::ObjectName;
-use pg::ObjectKind;
-
-use super::{Pending, drop_table, foreign_key, object};
-use crate::{
-    catalog::{CatalogSnapshot, Object, ObjectDescriptor, Table},
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor, Table,
     error::{SqlError, SqlResult, SqlState},
-    gateway::Gateway,
     name::{RelationName, quoted},
     table_locks::Mode,
 };
+use pg::ObjectKind;
+use sqlparser::ast::ObjectName;
+
+use super::{Pending, drop_table, foreign_key, object};
+use crate::gateway::Gateway;
 
 /// How the names of their queries begin, which no statement says.
 pub const QUERY: &str = "flaredb_query_";
@@ -89,7 +89,7 @@ pub async fn run(
             Ok(Vec::new())
         }
         Change::Close { name, query, populated } => {
-            let parts = crate::query::catalog::oids::split_name(name);
+            let parts = catalog::system::oids::split_name(name);
             let (schema, name) = match parts.as_slice() {
                 [name] => (None, name),
                 [.., schema, name] => (Some(schema.as_str()), name),
@@ -128,11 +128,6 @@ async fn keep(
     let kept = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*made).clone() };
     pending.put_object(Arc::new(kept));
     Ok(notices)
-}
-
-/// The query of the materialized view that a table is.
-pub fn query_of(catalog: &CatalogSnapshot, table: u32) -> Option<&Object> {
-    catalog.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
 }
 
 /// 42P01, and 42809 for a table.

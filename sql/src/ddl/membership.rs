@@ -1,25 +1,21 @@
 //! GRANT and REVOKE of roles (manual, 22.3). PURE.
 
-use pg::MembershipChange;
-
-use super::role;
-use crate::{
-    access::denied,
-    catalog::{
-        CatalogSnapshot, Roles,
-        role::{DATABASE_OWNER, Membership},
-    },
+use catalog::{
+    CatalogSnapshot, Roles,
+    access::{denied, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
+    role::{DATABASE_OWNER, Membership},
 };
+use pg::MembershipChange;
 
 /// Changes memberships in `roles` as the user of `catalog`; the notices. 42501, and 0LP01 for a cycle.
 pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
     let (actor, mut notices) = (catalog.searched().actor, Vec::new());
-    let grantor = change.grantor.as_ref().map_or(Ok(actor.user), |name| role::oid_of(roles, actor, name))?;
+    let grantor = change.grantor.as_ref().map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;
     let members =
-        change.members.iter().map(|name| role::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
+        change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
     for name in change.roles.iter().filter(|_| !members.is_empty()) {
-        let role = role::oid_of(roles, actor, name)?;
+        let role = roles::oid_of(roles, actor, name)?;
         if roles.is_superuser(role) && !catalog.is_superuser() {
             return Err(denied("must be superuser to alter superusers"));
         }

@@ -1,18 +1,16 @@
 //! DROP of kinds of objects that there are none of: views, types, functions, triggers … Tools say it with IF EXISTS before they begin.
 
-use datafusion::sql::sqlparser::ast::{
-    AlterTable, AlterTableOperation, FunctionDesc, ObjectName, ObjectType, Statement,
-};
-
-use crate::{
+use catalog::{
+    CatalogSnapshot,
     access::Class,
-    catalog::CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, folded},
-    query::catalog::oids,
-    statement::type_names,
+    system::oids,
     types::TYPES,
 };
+use sqlparser::ast::{AlterTable, AlterTableOperation, FunctionDesc, ObjectName, ObjectType, Statement};
+
+use crate::statement::type_names;
 
 /// What is dropped, as PostgreSQL names it.
 struct Dropped {

@@ -61,17 +61,14 @@ use std::{
     sync::Arc,
 };
 
-use proto::Timestamp;
-
-use crate::{
+use catalog::{
+    CatalogSnapshot, Object, Roles, Sequence, Table,
     access::Securable,
-    catalog::{
-        CatalogSnapshot, Object, Roles, Sequence, Table,
-        changes::Changes,
-        learned,
-        protection::{Protection, ProtectionChange, ProtectionKey},
-    },
+    changes::Changes,
+    learned,
+    protection::{Protection, ProtectionChange, ProtectionKey},
 };
+use proto::Timestamp;
 
 /// What a transaction has changed of the schema.
 #[derive(Clone, Debug)]

@@ -3,21 +3,18 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    names,
+};
 use pg::{Defined, ObjectKind};
 
 use super::{
     Pending, authorize, comment, constraint, expressions, extension, family, foreign_key, materialized, policy,
 };
-use crate::{
-    catalog::{
-        CatalogSnapshot, Object, ObjectDescriptor, Table,
-        descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
-    },
-    dml::special_indexes,
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    row_engine::names,
-};
+use crate::{dml::special_indexes, gateway::Gateway};
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
 fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
@@ -285,7 +282,7 @@ fn without_queries(notice: SqlError, catalog: &CatalogSnapshot) -> SqlError {
         return notice;
     };
     let is_materialized = |name: &str| {
-        let parts = crate::query::catalog::oids::split_name(name);
+        let parts = catalog::system::oids::split_name(name);
         let schema = parts.len().checked_sub(2).map(|at| parts[at].as_str());
         let table = parts.last().and_then(|name| catalog.resolve(schema, name).ok());
         table.is_some_and(|table| table.family.materialized.is_some())
@@ -334,7 +331,7 @@ fn dropped_schemas(catalog: &CatalogSnapshot, defined: &Defined) -> Vec<String> 
 
 /// Extensions that go with their schemas. The crate `pg` has dropped their members.
 fn drop_extensions(pending: &mut Pending, schemas: &[String]) {
-    let gone = extension::installed(&pending.catalog).filter(|known| schemas.contains(&known.schema));
+    let gone = pending.catalog.of_kind(pg::ObjectKind::Extension).filter(|known| schemas.contains(&known.schema));
     Vec::from_iter(gone.map(|known| known.id)).into_iter().for_each(|id| pending.drop_object(id));
 }
 

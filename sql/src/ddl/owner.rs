@@ -4,20 +4,19 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable, denied},
+    acl,
+    descriptor::{PUBLIC_SCHEMA, TEMPORARY},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    protection::Protection,
+    role::{LAST_SYSTEM_OID, POSTGRES_OID},
+};
 use pg::oids::{id_of, object_of};
 
 use super::{Pending, grant, object, policy};
-use crate::{
-    access::{Class, Securable, denied},
-    catalog::{
-        CatalogSnapshot, acl,
-        descriptor::{PUBLIC_SCHEMA, TEMPORARY},
-        protection::Protection,
-        role::{LAST_SYSTEM_OID, POSTGRES_OID},
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
-};
 
 /// Gives the new objects of a statement their owner and default privileges, and removes the records of dropped objects.
 /// 42501 when the user may not put an object where it is now.

@@ -4,24 +4,22 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor, Table,
+    access::{Class, Securable, denied, roles},
+    acl::PUBLIC,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    protection::{Policy, Protection},
+    system::INFORMATION_SCHEMA,
+};
 use pg::{
     ObjectKind,
     policy::{PolicyAction, PolicyClauses, PolicyStatement},
 };
 
-use super::{Pending, object, role};
-use crate::{
-    access::{Class, Securable, denied},
-    catalog::{
-        CatalogSnapshot, ObjectDescriptor, Table,
-        acl::PUBLIC,
-        protection::{Policy, Protection},
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::quoted,
-    query::catalog::INFORMATION_SCHEMA,
-};
+use super::{Pending, object};
+use crate::gateway::Gateway;
 
 /// The names of the hidden views begin so. They stand in `information_schema`, which is never dropped.
 const CONDITION: &str = "flaredb_condition_";
@@ -116,7 +114,7 @@ fn check_clauses(policy: &Policy, clauses: &PolicyClauses, alters: bool) -> SqlR
 fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyClauses) -> SqlResult<Option<SqlError>> {
     if !clauses.roles.is_empty() {
         policy.roles =
-            clauses.roles.iter().map(|name| role::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
+            clauses.roles.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
     }
     if policy.roles.len() == 1 || !policy.roles.contains(&PUBLIC) {
         return Ok(None);

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::PrimaryKeyConstraint;
+use catalog::{Table, error::SqlResult};
+use sqlparser::ast::PrimaryKeyConstraint;
 
 use super::{
     Pending,
@@ -11,7 +12,7 @@ use super::{
     foreign_key, index,
     rewrite::{Rewrite, Source, rewrite},
 };
-use crate::{catalog::Table, error::SqlResult, gateway::Gateway};
+use crate::gateway::Gateway;
 
 /// Adds the key in `pending`.
 pub async fn add(

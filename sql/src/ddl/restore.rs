@@ -16,15 +16,15 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use catalog::{
+    error::{SqlError, SqlResult},
+    garbage, store,
+};
 use kv::{CommitOptions, Floor, ScanOptions, Txn};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix, split_prefix};
 
 use super::Pending;
-use crate::{
-    catalog::{garbage, store},
-    error::{SqlError, SqlResult},
-    gateway::Gateway,
-};
+use crate::gateway::Gateway;
 
 /// A storage id whose table has moved, and where it is now.
 pub type Move = (u32, u32);
@@ -148,7 +148,7 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{CatalogSnapshot, TableDescriptor};
+    use catalog::{CatalogSnapshot, TableDescriptor};
 
     fn pending(storage_ids: &[u32]) -> Pending {
         let mut pending = Pending::new(&CatalogSnapshot::new(1, []));

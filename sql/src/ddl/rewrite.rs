@@ -12,23 +12,28 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    Fence, Sequence, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    garbage,
+    planted::Planted,
+    store,
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
 use kv::{ScanOptions, Txn};
 
 use super::{Pending, check::Check, constraint::Alone, index::not_created};
 use crate::{
-    catalog::{Fence, Sequence, Table, TableDescriptor, garbage, store},
     codec::TableCodec,
     dml::{
-        BulkWriter, Target,
-        target::{Certainty, Change, contains_null},
+        BulkWriter, Certainty, Target,
+        target::{Change, contains_null},
     },
-    error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
     gateway::Gateway,
-    planted::Planted,
     session::Backend,
-    table_locks::{Ask, Mode, TableLocks},
-    types::{Datum, FormatSettings},
+    table_locks::{Ask, TableLocks},
 };
 
 /// Changed keys of one catch-up, which are held in memory.
@@ -302,8 +307,8 @@ async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>)
     }
     let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
     Ok(match sequence.pg_type {
-        crate::types::PgType::Int2 => Datum::Int2(value as i16),
-        crate::types::PgType::Int4 => Datum::Int4(value as i32),
+        catalog::types::PgType::Int2 => Datum::Int2(value as i16),
+        catalog::types::PgType::Int4 => Datum::Int4(value as i32),
         _ => Datum::Int8(value),
     })
 }

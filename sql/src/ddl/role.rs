@@ -3,45 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Role, Roles,
+    access::{
+        Securable, denied,
+        roles::{missing, resolve},
+    },
+    error::{Severity, SqlError, SqlResult, SqlState},
+    role::{LAST_SYSTEM_OID, POSTGRES_OID, SettingDefault},
+    types::{Datum, FormatSettings, PgType, Text, text},
+};
 use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
-use super::{Pending, database, membership, owner};
-use crate::{
-    access::{Securable, denied},
-    catalog::{
-        CatalogSnapshot, Role, Roles,
-        acl::PUBLIC,
-        role::{LAST_SYSTEM_OID, POSTGRES_OID, SettingDefault},
-        snapshot::Actor,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
-    login::{Verifier, parse_rules},
-    types::{Datum, FormatSettings, PgType, Text, text},
-};
+use super::{Pending, membership, owner};
+use crate::login::{Verifier, parse_rules};
 
 /// Names that begin so are PostgreSQL's own.
 const RESERVED: &str = "pg_";
-
-/// The oid of a role that `actor` names. 42704.
-pub fn oid_of(roles: &Roles, actor: Actor, name: &RoleName) -> SqlResult<u32> {
-    match name {
-        RoleName::Named(name) => roles.named(name).map(|role| role.oid).ok_or_else(|| missing(name)),
-        RoleName::Current => Ok(actor.user),
-        RoleName::Session => Ok(actor.session_user),
-    }
-}
-
-/// The same for the user of a catalog.
-pub fn resolve(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
-    oid_of(catalog.roles(), catalog.searched().actor, name)
-}
-
-/// The same where PUBLIC may stand.
-pub fn resolve_grantee(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
-    if matches!(name, RoleName::Named(name) if name == "public") { Ok(PUBLIC) } else { resolve(catalog, name) }
-}
 
 /// Runs a statement; its tag and notices. Errors are PostgreSQL's.
 pub fn run(
@@ -189,7 +169,7 @@ fn set_default(
     Assignment { name, value }: &Assignment,
 ) -> SqlResult<()> {
     let role = role.map(|role| altered(catalog, roles, role)).transpose()?.map(|role| role.oid);
-    let database = database.map(|name| database::resolve(catalog, name)).transpose()?;
+    let database = database.map(|name| catalog.database(name)).transpose()?;
     match (role, &database) {
         (Some(role), _) => refuse(
             catalog,
@@ -373,10 +353,6 @@ fn drop_role(
 
 fn existing<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
     roles.all.iter_mut().find(|role| role.name == name).ok_or_else(|| missing(name))
-}
-
-fn missing(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
 }
 
 /// A new role may have the name. 42939, 42710.

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::ObjectName;
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, Table,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::{RelationName, folded, quoted},
+    sequence::{Options, Owner},
+    store,
+    types::PgType,
+};
+use sqlparser::ast::ObjectName;
 
 use super::Pending;
 use crate::{
-    catalog::{
-        CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, Table,
-        sequence::{Options, Owner},
-        store,
-    },
-    error::{Severity, SqlError, SqlResult, SqlState},
     gateway::Gateway,
-    name::{RelationName, folded, quoted},
     statement::sequence::{Action, SequenceOptions, SequenceStatement},
-    types::PgType,
 };
 
 /// Runs the statement in `pending`; a notice when there is one.
@@ -360,7 +360,7 @@ fn drop_defaults(
     cascade: bool,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
-    let draws = |table: &&crate::catalog::Table| table.columns.iter().any(|c| c.sequence == Some(sequence.id));
+    let draws = |table: &&catalog::Table| table.columns.iter().any(|c| c.sequence == Some(sequence.id));
     let tables: Vec<_> = pending.catalog.tables().filter(draws).cloned().collect();
     for table in tables {
         let mut new = (*table).clone();

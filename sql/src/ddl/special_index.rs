@@ -8,22 +8,18 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{CreateIndex, Expr, IndexType, ObjectName, OrderBySort};
+use catalog::{
+    CatalogSnapshot, Object, Table, TableDescriptor,
+    descriptor::{Entries, SpecialIndex, SpecialKey},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::{RelationName, folded, quoted},
+    system::functions::order_words,
+};
 use pg::{ObjectKind, extensions::IndexMethod};
+use sqlparser::ast::{CreateIndex, Expr, IndexType, ObjectName, OrderBySort};
 
 use super::{Pending, constraint::Alone, extension, index};
-use crate::{
-    catalog::{
-        CatalogSnapshot, Object, Table, TableDescriptor,
-        descriptor::{Entries, SpecialIndex, SpecialKey},
-    },
-    codec::IndexCodec,
-    error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
-    name::{RelationName, folded, quoted},
-    query::catalog::functions::order_words,
-    row_engine::Expression,
-};
+use crate::{codec::IndexCodec, gateway::Gateway, row_engine::Expression};
 
 /// The statement makes such an index.
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
@@ -42,7 +38,7 @@ pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
 /// 42704 for one that neither PostgreSQL nor an installed extension has.
 fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
-    let installed = extension::installed(catalog).filter_map(|known| pg::extensions::named(&known.name));
+    let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
     if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
         check_classes(added, create)?;
     } else if !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
@@ -127,7 +123,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         shown.push(format!("{label}{class}{order}"));
         keys.push(SpecialKey { expr: text, column_type });
     }
-    create.include.iter().try_for_each(|name| super::alter::place_of(table, &folded(name)).map(|_| ()))?;
+    create.include.iter().try_for_each(|name| table.place_of(&folded(name)).map(|_| ()))?;
     let predicate = create.predicate.as_ref().map(ToString::to_string);
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {

@@ -8,28 +8,25 @@ use std::{
     sync::Arc,
 };
 
+use catalog::{
+    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
+    access::Securable,
+    annotation::{Topic, WHOLE},
+    database,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult},
+    learned,
+    protection::{Protection, ProtectionChange},
+    store,
+    types::{ColumnType, Datum, FormatSettings, PgType, Text, opaque},
+};
 use pg::{ObjectKind, oids};
 
 use super::{
     Pending,
     rewrite::{Copier, Rewrite, Source},
 };
-use crate::{
-    access::Securable,
-    catalog::{
-        CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
-        annotation::{Topic, WHOLE},
-        database,
-        descriptor::TEMPORARY,
-        learned,
-        protection::{Protection, ProtectionChange},
-        store,
-    },
-    error::{SqlError, SqlResult},
-    gateway::Gateway,
-    session::Backend,
-    types::{ColumnType, Datum, FormatSettings, PgType, Text, opaque},
-};
+use crate::{gateway::Gateway, session::Backend};
 
 /// The new id of each id of the template.
 struct Renumbering(BTreeMap<u32, u32>);

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{CascadeOption, Truncate, TruncateIdentityOption};
-
-use super::{Pending, foreign_key, sequence};
-use crate::{
-    catalog::{CatalogSnapshot, Table},
+use catalog::{
+    CatalogSnapshot, Table,
     error::{Severity, SqlError, SqlResult, SqlState},
-    gateway::Gateway,
     name::RelationName,
 };
+use sqlparser::ast::{CascadeOption, Truncate, TruncateIdentityOption};
+
+use super::{Pending, foreign_key, sequence};
+use crate::gateway::Gateway;
 
 /// The tables that a statement empties, with notices for those that follow under CASCADE.
 pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<Table>, Vec<SqlError>)> {

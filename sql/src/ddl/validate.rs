@@ -1,10 +1,13 @@
 //! Whether the rows that are there keep a constraint that comes. `txn` sees them ([`super::constraint::Alone::reader`]).
 
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,
+    types::Datum,
+};
 use kv::{ScanOptions, Txn};
 
 use super::{constraint::Alone, index::not_created};
 use crate::{
-    catalog::{CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor},
     codec::TableCodec,
     ddl::{check::Check, rewrite::violated},
     dml::{
@@ -12,9 +15,7 @@ use crate::{
         target::contains_null,
         unique::all_distinct,
     },
-    error::SqlResult,
     gateway::Gateway,
-    types::Datum,
 };
 
 /// 23503 for a row without its parent.

@@ -1,11 +1,11 @@
 //! Filling a storage id that no other transaction reads yet. Rows and index entries are gathered, sorted and loaded without transactions.
 
 use bytes::Bytes;
+use catalog::{error::SqlResult, types::Datum};
 use futures::future::BoxFuture;
 use kv::{Client, Rows};
 
 use super::Target;
-use crate::{error::SqlResult, types::Datum};
 
 /// Bytes of rows that are loaded together. Rows often come in key order, so larger runs would gain nothing.
 const ROW_BYTES: usize = 12 << 20;

@@ -3,6 +3,12 @@
 use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Plant,
+    types::Datum,
+};
 use kv::{RowLockMode, Txn};
 
 use super::{
@@ -10,13 +16,7 @@ use super::{
     locking::{MAX_ROUNDS, RowLocking, changed_since, restless},
     target::Change,
 };
-use crate::{
-    catalog::TableDescriptor,
-    codec::Entry,
-    error::{SqlError, SqlResult, SqlState},
-    planted::Plant,
-    types::Datum,
-};
+use crate::codec::Entry;
 
 /// The unique constraints by which new rows meet those that are there; others are errors.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,15 +9,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv::Txn;
-
-use super::{Certainty, Target, target::Change};
-use crate::{
-    codec::{Entry, IndexCodec},
+use catalog::{
     error::SqlResult,
     planted::{Plant, Planted},
     types::Datum,
 };
+use kv::Txn;
+
+use super::{Certainty, Target, target::Change};
+use crate::codec::{Entry, IndexCodec};
 
 /// An entry to be written, and the row it is of.
 struct New<'a> {

@@ -1,12 +1,12 @@
 //! Who may say what is in an identity column. PURE.
 
-use datafusion::sql::sqlparser::ast::{Expr, Query, SetExpr};
-
-use crate::{
-    catalog::{ColumnDescriptor, Identity, TableDescriptor},
+use catalog::{
+    ColumnDescriptor, Identity, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    statement::sequence::Overriding,
 };
+use sqlparser::ast::{Expr, Query, SetExpr};
+
+use crate::statement::sequence::Overriding;
 
 /// The keyword DEFAULT, which the parser takes for a column.
 fn is_default(expr: &Expr) -> bool {

@@ -12,12 +12,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
-
-use crate::{
-    catalog::TableDescriptor,
+use catalog::{
+    TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
 
 /// How often a statement looks for its rows again because locked ones had changed. Each time it has more of them locked,
 /// and those change no more.

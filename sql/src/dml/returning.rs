@@ -1,14 +1,16 @@
 //! Select lists over one table's rows: RETURNING, and what key plans give back. PURE.
 
-use datafusion::sql::sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
+use catalog::{
+    TableDescriptor,
+    error::SqlResult,
+    name::folded,
+    types::{ColumnType, Datum, PgType},
+};
+use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
 
 use crate::{
-    catalog::TableDescriptor,
-    error::SqlResult,
     eval::{Compiler, Env, Refusal, Scalar},
-    name::folded,
     session::step::Field,
-    types::{ColumnType, Datum, PgType},
 };
 
 /// PostgreSQL's name for an expression without a better one.
@@ -43,7 +45,7 @@ impl Projection {
                     // Whether the name is the table's alias is what compiling its first column tells.
                     let qualifier = name.0[0].as_ident().ok_or(Refusal::Unknown)?.clone();
                     let first = table.columns.iter().find(|column| !column.hidden).ok_or(Refusal::Unknown)?;
-                    let column = datafusion::sql::sqlparser::ast::Ident::with_quote('"', first.name.clone());
+                    let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());
                     compiler.expr(&Expr::CompoundIdentifier(vec![qualifier, column]))?;
                     projection.push_all(table);
                 }
@@ -120,7 +122,7 @@ pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
         table_oid: pg::oids::oid_of(table.id),
         column_id: i16::try_from(column.id).unwrap_or(0),
         column_type: column.column_type,
-        format: crate::types::Format::Text,
+        format: catalog::types::Format::Text,
     }
 }
 
@@ -131,9 +133,7 @@ fn name_of(expr: &Expr) -> Result<String, Refusal> {
         Expr::CompoundIdentifier(parts) => parts.last().map(folded).unwrap_or_default(),
         Expr::Nested(inner) => name_of(inner)?,
         Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => ANONYMOUS.to_owned(),
-        Expr::Value(value) if !matches!(value.value, datafusion::sql::sqlparser::ast::Value::Boolean(_)) => {
-            ANONYMOUS.to_owned()
-        }
+        Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => ANONYMOUS.to_owned(),
         Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => ANONYMOUS.to_owned(),
         _ => return Err(Refusal::Unknown),
     })

@@ -5,18 +5,20 @@
 
 use arrow::{array::UInt64Array, compute, record_batch::RecordBatch};
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, arrow::datum_at},
+};
 use kv::OnLocked;
 
 use super::locking::{MAX_ROUNDS, RowLocking, changed_since, restless};
 use crate::{
     Reader,
     codec::TableCodec,
-    error::{SqlError, SqlResult, SqlState},
     query::{
         Rows,
         binder::{LockedTable, Plan, RowLocks},
     },
-    types::{Datum, arrow::datum_at},
     work::Work,
 };
 

@@ -5,13 +5,11 @@ use std::{
     sync::{Arc, LazyLock, Weak},
 };
 
+use catalog::{Table, TableDescriptor, descriptor::Entries};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::{
-    catalog::{Table, TableDescriptor, descriptor::Entries},
-    codec::IndexCodec,
-};
+use crate::codec::IndexCodec;
 
 /// Tables whose special indexes stay compiled.
 const COMPILED_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");

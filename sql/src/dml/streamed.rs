@@ -16,6 +16,10 @@ use std::{
 
 use arrow::record_batch::RecordBatch;
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, arrow::datum_at},
+};
 use kv::{RowLockMode, Savepoint, Txn};
 
 use super::{
@@ -26,10 +30,8 @@ use super::{
 };
 use crate::{
     counters::Counter,
-    error::{SqlError, SqlResult, SqlState},
     query::{Rows, binder::Plan},
     reader::Reader,
-    types::{Datum, arrow::datum_at},
     work::Work,
 };
 

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{RowLockMode, Txn};
-
-use super::{Certainty, special_indexes};
-use crate::{
-    catalog::{
-        Table, TableDescriptor,
-        descriptor::{CheckDescriptor, PRIMARY_INDEX},
-    },
-    codec::{IndexCodec, TableCodec},
-    ddl::check::Check,
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::{CheckDescriptor, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
     planted::Plant,
     types::{Datum, FormatSettings, text},
+};
+use kv::{RowLockMode, Txn};
+
+use super::{Certainty, special_indexes};
+use crate::{
+    codec::{IndexCodec, TableCodec},
+    ddl::check::Check,
 };
 
 /// Writes after which room is made for more.
@@ -181,7 +181,7 @@ impl Target {
 
     /// 23502 for a NULL where none may be, 23514 for a CHECK that is false.
     pub fn check_row(&self, row: &[Datum]) -> SqlResult<()> {
-        let null = |(column, datum): &(&crate::catalog::ColumnDescriptor, &Datum)| !column.nullable && datum.is_null();
+        let null = |(column, datum): &(&catalog::ColumnDescriptor, &Datum)| !column.nullable && datum.is_null();
         match self.table.columns.iter().zip(row).find(null) {
             Some((column, _)) => {
                 return Err(not_null(&self.table, &column.name).with_detail(failing_row(&self.table, row)));
@@ -291,7 +291,7 @@ pub fn contains_null(table: &TableDescriptor, at: usize) -> SqlError {
 }
 
 /// A value as messages show it.
-pub(super) fn shown(datum: &Datum, column: &crate::catalog::ColumnDescriptor) -> String {
+pub(super) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
         return "null".into();
     }

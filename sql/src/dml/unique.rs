@@ -16,6 +16,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    descriptor::IndexDescriptor,
+    error::{SqlError, SqlResult},
+    planted::Planted,
+    types::Datum,
+};
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::KeyRange;
@@ -26,12 +33,8 @@ use super::{
     locking::{MAX_ROUNDS, restless},
 };
 use crate::{
-    catalog::{Table, descriptor::IndexDescriptor},
     codec::{IndexCodec, KeyForm},
-    error::{SqlError, SqlResult},
-    planted::Planted,
     query::scan::bounds::prefix_end,
-    types::Datum,
 };
 
 /// Values that are looked at in parallel.

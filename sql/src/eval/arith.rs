@@ -1,6 +1,6 @@
 //! `+ - * / %` on datums: 22003 instead of wrapping around, 22012 for division by zero. PURE.
 
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult},
     types::Datum,
 };
@@ -51,11 +51,17 @@ macro_rules! floats {
             Operator::Rem => a % b,
         };
         if result.is_infinite() && a.is_finite() && b.is_finite() {
-            return Err(SqlError::new(crate::SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+            return Err(SqlError::new(
+                catalog::error::SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+                "value out of range: overflow",
+            ));
         }
         let shrinks = matches!($operator, Operator::Mul | Operator::Div) && a != 0.0;
         if result == 0.0 && shrinks && (b.is_finite() && b != 0.0) {
-            return Err(SqlError::new(crate::SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"));
+            return Err(SqlError::new(
+                catalog::error::SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+                "value out of range: underflow",
+            ));
         }
         result
     }};
@@ -106,7 +112,7 @@ pub fn negate(input: &Datum) -> SqlResult<Datum> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SqlState;
+    use catalog::error::SqlState;
 
     #[test]
     fn overflow_and_division_are_errors() {

@@ -1,6 +1,6 @@
 //! Casts between datums. PURE.
 
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, datetime, text},
 };
@@ -46,12 +46,12 @@ pub fn mismatch(column: &str, to: ColumnType, from: PgType) -> SqlError {
 /// A value as a value of `to`. An assignment refuses text that is too long (22001), a written cast (`explicit`) cuts it off.
 pub fn cast(datum: Datum, to: ColumnType, explicit: bool, settings: &FormatSettings) -> SqlResult<Datum> {
     match &datum {
-        Datum::Text(text) if to.is_opaque() => return crate::types::opaque::parse(text, to, settings),
+        Datum::Text(text) if to.is_opaque() => return catalog::types::opaque::parse(text, to, settings),
         Datum::Other(_) if to.is_opaque() => return to.fit(datum),
         // A literal with more digits than our numeric holds.
         Datum::Other(value) => {
             let mut digits = String::new();
-            crate::types::opaque::format(value, PgType::Numeric, settings, &mut digits);
+            catalog::types::opaque::format(value, PgType::Numeric, settings, &mut digits);
             return to.fit(text::parse_plain(&Text::from(digits), to.pg_type, settings)?);
         }
         _ => {}

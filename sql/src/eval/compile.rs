@@ -1,17 +1,16 @@
 //! sqlparser's expressions to [`Scalar`]s: PostgreSQL's typing of the ones it knows. PURE.
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, CastKind, Expr, FunctionArguments, Ident, UnaryOperator, Value};
-
-use super::{Comparison, Env, Scalar, arith, cast, common_number};
-use crate::{
-    catalog::{CatalogSnapshot, Sequence, TableDescriptor},
-    ddl::column::next_value_of,
+use catalog::{
+    CatalogSnapshot, Sequence, TableDescriptor,
     error::{SqlError, SqlState},
     name::folded,
-    query::catalog::oids,
-    statement::type_names,
+    system::oids,
     types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
 };
+use sqlparser::ast::{BinaryOperator, CastKind, Expr, FunctionArguments, Ident, UnaryOperator, Value};
+
+use super::{Comparison, Env, Scalar, arith, cast, common_number};
+use crate::{ddl::column::next_value_of, statement::type_names};
 
 /// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
 const MAX_DEPTH: usize = 64;
@@ -206,13 +205,13 @@ impl<'a> Compiler<'a> {
             }
             Scalar::Literal(Datum::Text(text)) if to != PgType::TimestampTz && to.is_known() => {
                 // Depends on no setting but, for timestamptz, the time zone: that one is read when it runs.
-                let value = crate::types::text::parse_plain(&text, to, &FormatSettings::default())?;
+                let value = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())?;
                 typed(Scalar::Literal(value), to)
             }
             Scalar::Literal(Datum::Null) => typed(Scalar::Literal(Datum::Null), to),
             Scalar::Literal(Datum::Text(text)) => {
                 // What no setting makes a value is an error now, while its place is known.
-                if let Err(error) = crate::types::text::parse_plain(&text, to, &FormatSettings::default())
+                if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
                     && error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED
                 {
                     return Err(error);
@@ -386,7 +385,7 @@ impl<'a> Compiler<'a> {
         Ok(typed(Scalar::Compare(comparison, Box::new(left), Box::new(right)), PgType::Bool))
     }
 
-    fn function(&mut self, function: &datafusion::sql::sqlparser::ast::Function) -> Compiled {
+    fn function(&mut self, function: &sqlparser::ast::Function) -> Compiled {
         let [part] = function.name.0.as_slice() else { return Err(Refusal::Unknown) };
         let name = part.as_ident().map(folded).ok_or(Refusal::Unknown)?;
         if let (Some((catalog, _)), Some(sequence)) = (&self.draws, next_value_of(function)) {

@@ -16,11 +16,12 @@ pub use compile::{Compiler, ParamTypes, Refusal, Typed};
 
 use std::{cmp::Ordering, sync::Arc};
 
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult},
-    row_engine::Expression,
     types::{ColumnType, Datum, FormatSettings, PgType},
 };
+
+use crate::row_engine::Expression;
 
 /// A compiled expression; every operand has been cast to what its operator takes.
 #[derive(Clone, Debug)]

@@ -10,14 +10,14 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr};
-
-use crate::{
-    catalog::TableDescriptor,
+use catalog::{
+    TableDescriptor,
     error::{SqlResult, SqlState},
-    eval::{Comparison, Compiler, Env, Refusal, Scalar, Typed},
     types::{ColumnType, Datum, PgType},
 };
+use sqlparser::ast::{BinaryOperator, Expr};
+
+use crate::eval::{Comparison, Compiler, Env, Refusal, Scalar, Typed};
 
 /// Most points one statement asks for; more are read as a table.
 const MAX_POINTS: usize = 1000;

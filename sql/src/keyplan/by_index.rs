@@ -3,6 +3,10 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{Datum, FormatSettings},
+};
 use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
 
@@ -13,13 +17,11 @@ use super::{
 };
 use crate::{
     codec::{IndexCodec, KeyForm},
-    error::{SqlError, SqlResult},
     eval::Env,
     query::scan::{
         bounds::{Fitted, Spans, prefix_end, range},
         by_index::may_be_gone,
     },
-    types::{Datum, FormatSettings},
     work::Work,
 };
 

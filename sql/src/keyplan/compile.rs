@@ -1,6 +1,13 @@
 //! Statements to key plans. PURE.
 
-use datafusion::sql::sqlparser::ast::{
+use catalog::{
+    CatalogSnapshot, Table,
+    descriptor::IndexColumn,
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, folded},
+    types::{Datum, PgType},
+};
+use sqlparser::ast::{
     AssignmentTarget, Delete, Expr, FromTable, GroupByExpr, Insert, LimitClause, ObjectName, OrderByKind,
     OrderByOptions, OrderBySort, Query, Select, SelectItem, SetExpr, Statement, TableFactor, TableObject,
     TableWithJoins, Update,
@@ -8,16 +15,12 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access};
 use crate::{
-    catalog::{CatalogSnapshot, Table, descriptor::IndexColumn},
     dml::{Projection, Target, identity, returning::mark},
-    error::{SqlError, SqlResult, SqlState},
     eval::{Compiler, ParamTypes, Refusal, Scalar},
-    name::{RelationName, folded},
     statement::{
         row_lock::{self, RowLockClause},
         sequence::Overriding,
     },
-    types::{Datum, PgType},
 };
 
 /// A plan and its parameters' types.

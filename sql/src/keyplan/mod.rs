@@ -16,12 +16,12 @@ pub mod by_index;
 pub mod compile;
 pub mod run;
 
+use catalog::{Sequence, system::oids};
+
 use crate::{
-    catalog::Sequence,
     codec::IndexCodec,
     dml::{Projection, Target},
     eval::Scalar,
-    query::catalog::oids,
     statement::row_lock::RowLockClause,
 };
 

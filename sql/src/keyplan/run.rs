@@ -3,6 +3,11 @@
 use std::{future::Future, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use catalog::{
+    Sequence,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, FormatSettings},
+};
 use kv::{LockedRow, RowLockMode, Scan, ScanOptions, Txn};
 use proto::KeyRange;
 
@@ -12,15 +17,12 @@ use super::{
     by_index::{self, IndexRead},
 };
 use crate::{
-    catalog::Sequence,
     codec::TableCodec,
     counters::Counter,
     dml::{Pair, Projection, Target, target::Change},
-    error::{SqlError, SqlResult, SqlState},
     eval::{Env, Scalar},
     query::scan::bounds::Spans,
     statement::row_lock::RowLockClause,
-    types::{Datum, FormatSettings},
     work::Work,
 };
 

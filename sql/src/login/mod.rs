@@ -16,8 +16,8 @@ mod verifier;
 
 use self::rules::{BadRule, ClientCert, Method, Rule};
 pub use self::{rules::Applicant, verifier::Verifier};
-use crate::{
-    catalog::{Role, Roles},
+use catalog::{
+    Role, Roles,
     error::{SqlError, SqlResult, SqlState},
 };
 

@@ -20,6 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, future::select};
 use kv::{CommitOptions, Floor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
@@ -27,11 +28,7 @@ use tokio::sync::{Notify, watch};
 
 pub use self::record::{Change, Notification, Pending, Place};
 use self::record::{decode, encode, newest_key, number_of, sent_after, sent_key};
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    gateway::GatewayConfig,
-    session::Backend,
-};
+use crate::{gateway::GatewayConfig, session::Backend};
 
 /// How long news takes at most when a poke was lost.
 const ASK_EVERY: Duration = Duration::from_millis(500);

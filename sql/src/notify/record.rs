@@ -8,12 +8,11 @@
 use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use catalog::error::{SqlError, SqlResult, SqlState};
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
 };
-
-use crate::error::{SqlError, SqlResult, SqlState};
 
 /// The system table of notifications.
 const TABLE: u32 = 9;

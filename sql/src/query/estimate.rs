@@ -8,6 +8,7 @@ use arrow::{
     array::{AsArray, RecordBatch},
     compute::filter_record_batch,
 };
+use catalog::TableDescriptor;
 use datafusion::{
     common::{Column, DFSchema},
     datasource::source_as_provider,
@@ -22,7 +23,7 @@ use super::{
     run::Slot,
     scan::{RegionTable, rows::RowShape},
 };
-use crate::{catalog::TableDescriptor, statistics::TableStatistics};
+use crate::statistics::TableStatistics;
 
 /// The share of rows that pass a condition of which nothing is known. PostgreSQL guesses the same for an inequality.
 const UNKNOWN_SHARE: f64 = 1.0 / 3.0;

@@ -17,6 +17,12 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::IndexDescriptor,
+    error::SqlResult,
+    types::{Datum, FormatSettings, text},
+};
 use datafusion::physical_plan::ExecutionPlan;
 use proto::{KeyRange, keyspace::split_prefix};
 use regex::Regex;
@@ -30,12 +36,9 @@ use super::{
     },
 };
 use crate::{
-    catalog::{Table, TableDescriptor, descriptor::IndexDescriptor},
     codec::{KeyForm, key},
-    error::SqlResult,
     eval::Env,
     keyplan::{self, KeyPlan},
-    types::{Datum, FormatSettings, text},
 };
 
 /// Parameters in plans: functions without arguments.
@@ -207,7 +210,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
     format!("({})", parts.join(", "))
 }
 
-fn shown_datum(datum: &Datum, column_type: crate::types::ColumnType) -> String {
+fn shown_datum(datum: &Datum, column_type: catalog::types::ColumnType) -> String {
     if datum.is_null() {
         return "NULL".to_owned();
     }

@@ -6,12 +6,11 @@
 //! what a person needs to report it.
 
 use arrow::error::ArrowError;
+use catalog::error::{SqlError, SqlState};
 use datafusion::{
     common::{DataFusionError, SchemaError, TableReference},
     sql::sqlparser::parser::ParserError,
 };
-
-use crate::error::{SqlError, SqlState};
 
 /// Lets our functions fail inside DataFusion.
 pub fn external(error: SqlError) -> DataFusionError {

@@ -13,7 +13,6 @@
 //! value looks like as text.
 
 pub mod binder;
-pub mod catalog;
 pub mod cluster;
 pub mod engine;
 pub mod estimate;
@@ -28,6 +27,8 @@ pub mod plan;
 pub mod profile;
 pub mod run;
 pub mod scan;
+mod statistics;
+pub mod system;
 pub mod types;
 pub mod values;
 

@@ -16,7 +16,7 @@
 
 use std::borrow::Cow;
 
-use crate::types::{Decimal, PgType};
+use catalog::types::{Decimal, PgType};
 
 /// Statements with more literals are planned afresh each time: such a statement is a bulk load written as one
 /// INSERT, and its text would only fill the cache.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use arrow::record_batch::RecordBatch;
+use catalog::error::SqlResult;
 use datafusion::{
     common::tree_node::{Transformed, TreeNode},
     execution::SendableRecordBatchStream,
@@ -15,7 +16,6 @@ use datafusion::{
 use futures::{Stream, StreamExt};
 
 use super::failure::from_datafusion;
-use crate::error::SqlResult;
 
 /// The same plan with nothing remembered of an earlier run.
 pub fn reset(plan: Arc<dyn ExecutionPlan>) -> datafusion::common::Result<Arc<dyn ExecutionPlan>> {

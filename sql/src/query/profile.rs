@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::error::SqlResult;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
 use kv::RoundTrips;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::{expected::Estimates, explain, scan::exec::RegionScan};
-use crate::error::SqlResult;
 
 /// The first line of a plan of the row engine.
 pub const ROW_ENGINE: &str = "Row engine: over rows in memory";

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-
-use crate::types::arrow as mapping;
+use catalog::types::arrow as mapping;
 
 /// PostgreSQL's integer types in place of Arrow's other widths.
 pub fn integer_of(data_type: &DataType) -> DataType {

@@ -10,19 +10,23 @@
 use std::sync::Arc;
 
 use arrow::record_batch::RecordBatch;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+    names,
+    types::FormatSettings,
+};
 use kv::OnLocked;
 use pg::{Value, WriteKind, tree};
 
 use super::{
     host::{Caller, Within},
-    locks, names,
+    locks,
     plan::{Part, RowChange, RowPlan},
     run::{self, Run},
 };
 use crate::{
-    catalog::Table,
     dml::{Target, select_for, streamed::Streamed},
-    error::{SqlError, SqlResult},
     keyplan::run::Rows,
     memory,
     query::{
@@ -32,7 +36,6 @@ use crate::{
     },
     session::{Backend, Field},
     statistics::Statistics,
-    types::FormatSettings,
     work::Work,
 };
 

@@ -2,17 +2,16 @@
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
-use pg::{Names, NewColumn, NoHost, Statement};
-
-use super::names::{self, new_column};
-use crate::{
-    catalog::{Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor},
+use catalog::{
+    Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    eval::Env,
-    memory,
     name::quoted,
+    names::{self, new_column},
     types::{ColumnType, Datum, PgType, values},
 };
+use pg::{Names, NewColumn, NoHost, Statement};
+
+use crate::{eval::Env, memory};
 
 /// The table that a DEFAULT is inserted into to be computed.
 const ONE_COLUMN: &str = "d";

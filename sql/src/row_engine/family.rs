@@ -10,6 +10,11 @@
 use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor,
+    error::{SqlError, SqlResult},
+    types::{Datum, values},
+};
 use kv::RowLockMode;
 use pg::{Value, WriteKind, Written};
 
@@ -21,14 +26,11 @@ use super::{
     write::{self, Rows},
 };
 use crate::{
-    catalog::ColumnDescriptor,
     dml::{
         Pair, Target,
         locking::{MAX_ROUNDS, restless},
         target::Change,
     },
-    error::{SqlError, SqlResult},
-    types::{Datum, values},
     work::Work,
 };
 

@@ -5,20 +5,19 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+use catalog::{
+    CatalogSnapshot, Sequence,
+    access::SequenceUse,
+    error::{Severity, SqlError, SqlResult, outside},
+    system::{functions, table::SystemTable},
+    types::{Datum, PgType, values},
+};
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use pg::{TriggerScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    access::SequenceUse,
-    catalog::{CatalogSnapshot, Sequence},
-    error::{Severity, SqlError, SqlResult},
-    query::catalog::{functions, table::SystemTable},
-    sequence::Sequences,
-    session::Backend,
-    types::{Datum, PgType, values},
-};
+use crate::{sequence::Sequences, session::Backend};
 
 /// The session, for one run.
 pub struct SessionHost {
@@ -139,35 +138,6 @@ pub trait Caller: Send {
     fn cursors(&self) -> SharedCursors;
     /// The rows of a system table about the session; `None` for another table.
     fn system_table(&self, name: &str) -> SqlResult<Option<SystemTable>>;
-}
-
-/// As functions see it.
-pub fn outside(error: SqlError) -> pg::Error {
-    let state = pg::SqlState::parse(error.sqlstate.0).unwrap_or(pg::SqlState::INTERNAL_ERROR);
-    let mut converted = pg::Error::new(state, error.message.clone());
-    if let Some(detail) = &error.detail {
-        converted = converted.with_detail(detail.clone());
-    }
-    if let Some(hint) = &error.hint {
-        converted = converted.with_hint(hint.clone());
-    }
-    if let Some(context) = &error.place {
-        converted = converted.with_context(context.clone());
-    }
-    let object = &error.object;
-    let names = [
-        (pg::ErrorObject::Schema, &object.schema),
-        (pg::ErrorObject::Table, &object.table),
-        (pg::ErrorObject::Column, &object.column),
-        (pg::ErrorObject::Datatype, &object.data_type),
-        (pg::ErrorObject::Constraint, &object.constraint),
-    ];
-    for (kind, name) in names {
-        if let Some(name) = name {
-            converted = converted.with_object(kind, name.clone());
-        }
-    }
-    converted
 }
 
 impl SessionHost {

@@ -3,15 +3,15 @@
 use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult},
+    names,
+};
 use kv::OnLocked;
 
-use super::{
-    names,
-    run::{Run, Tables},
-};
+use super::run::{Run, Tables};
 use crate::{
     dml::locking::{MAX_ROUNDS, changed_since, restless},
-    error::{SqlError, SqlResult},
     query::binder::mode,
     work::Work,
 };

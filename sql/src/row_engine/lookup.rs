@@ -12,6 +12,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    error::SqlResult,
+    types::{Datum, FormatSettings, PgType},
+};
 use futures::{
     FutureExt,
     future::{BoxFuture, try_join_all},
@@ -25,12 +30,9 @@ use proto::KeyRange;
 
 use super::read::{Condition, Found, MAX_VALUES, typed};
 use crate::{
-    catalog::Table,
     codec::{IndexCodec, KeyForm, TableCodec},
-    error::SqlResult,
     eval::cast::cast,
     query::scan::{bounds::prefix_end, by_index::may_be_gone},
-    types::{Datum, FormatSettings, PgType},
 };
 
 /// The limits on the entries of one range, in the order in which they are tried.

@@ -11,7 +11,6 @@
 //!
 //! | file | |
 //! | --- | --- |
-//! | `names` | the tables of a snapshot as `pg` wants them |
 //! | `plan` | a statement's plan |
 //! | `read` | the rows of the tables |
 //! | `lookup` | the same by expression, partial and inverted indexes |
@@ -28,10 +27,8 @@ mod columns;
 mod expression;
 mod family;
 mod host;
-pub mod kept_names;
 mod locks;
 mod lookup;
-pub mod names;
 mod plan;
 mod read;
 mod run;
@@ -40,7 +37,7 @@ mod write;
 
 pub use columns::{Given, by_columns, explained};
 pub use expression::Expression;
-pub use host::{Ask, Caller, Reply, Within, outside};
+pub use host::{Ask, Caller, Reply, Within};
 pub use plan::{RowChange, RowPlan};
 pub use read::explained_rows;
 pub use run::{Called, is_limit, run, run_within, shown, turn};

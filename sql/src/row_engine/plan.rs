@@ -5,19 +5,18 @@ use std::{
     sync::Arc,
 };
 
-use pg::{Kind, ObjectKind, Statement, WriteKind};
-
-use super::names;
-use crate::{
-    catalog::{CatalogSnapshot, Sequence, Table},
-    ddl::check,
-    dml::conflict::Arbiters,
+use catalog::{
+    CatalogSnapshot, Sequence, Table,
     error::{SqlError, SqlResult, SqlState},
+    expression,
     name::quoted,
-    query::catalog::oids,
-    session::step::Field,
+    names,
+    system::oids,
     types::{ColumnType, PgType},
 };
+use pg::{Kind, ObjectKind, Statement, WriteKind};
+
+use crate::{dml::conflict::Arbiters, session::step::Field};
 
 /// A statement, analysed against one catalog.
 #[derive(Debug)]
@@ -370,8 +369,8 @@ impl RowChange {
     /// It sets columns by which partitions are told apart.
     pub fn moves_rows(&self) -> bool {
         let keys = self.members.iter().filter_map(|(_, member)| member.family.partition.as_ref());
-        let keys = keys.filter_map(|partition| check::parsed(&partition.constraint));
-        let keys: BTreeSet<String> = keys.flat_map(|condition| check::columns_of(&condition)).collect();
+        let keys = keys.filter_map(|partition| expression::parsed(&partition.constraint));
+        let keys: BTreeSet<String> = keys.flat_map(|condition| expression::columns_of(&condition)).collect();
         self.assigned.iter().any(|at| keys.contains(&self.table.columns[*at].name))
     }
 

@@ -10,6 +10,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    system::oids,
+    types::{Datum, PgType, values},
+};
 use kv::ScanOptions;
 use pg::{Scan, Source, Value, locators, probes::Probe};
 
@@ -19,19 +26,15 @@ use super::{
     plan::{Part, RowPlan},
 };
 use crate::{
-    catalog::{CatalogSnapshot, Table},
     codec::{
         TableCodec,
         locator::{self, Locator},
     },
     counters::Counter,
     dml::special_indexes,
-    error::{SqlError, SqlResult, SqlState},
     keyplan::{KeyPlan, compile, run as keyrun},
-    name::quoted,
-    query::{catalog::oids, profile::ROW_ENGINE},
+    query::profile::ROW_ENGINE,
     statement::{Command, parse_one},
-    types::{Datum, PgType, values},
     work::Work,
 };
 

@@ -17,6 +17,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    names, store, system,
+    types::{Datum, FormatSettings, values},
+};
 use futures::future::Either;
 use parking_lot::Mutex;
 use pg::{RowCheck, Value};
@@ -29,21 +35,18 @@ use tokio::{
 use super::{
     MAX_BYTES, MAX_RUNS,
     host::{Ask, Caller, SessionHost, Within},
-    locks, names,
+    locks,
     plan::{Part, RowChange, RowPlan},
     read::{self, Found, Probes},
     triggers::Queue,
     write,
 };
 use crate::{
-    catalog::{CatalogSnapshot, Table, store},
     dml::{Links, foreign},
-    error::{SqlError, SqlResult, SqlState},
     keyplan::run::Rows,
     memory,
-    query::{binder, catalog as system},
+    query::binder,
     session::Backend,
-    types::{Datum, FormatSettings, values},
     work::Work,
 };
 
@@ -340,7 +343,7 @@ impl<'s> Run<'s> {
             let of_session = self.asks.lock().await.1.system_table(&table.name)?;
             let rows = match of_session {
                 Some(rows) => Arc::new(rows),
-                None => system::table(table, &self.plan.catalog, txn.client()).await?,
+                None => crate::query::system::table(table, &self.plan.catalog, txn.client()).await?,
             };
             whole.push((table, rows));
         }

@@ -9,6 +9,11 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
 use pg::{Event, Firing, OldAndNew, Operation, Timing, Value, WriteKind, Written};
 
 use super::{
@@ -19,10 +24,7 @@ use super::{
     write::put,
 };
 use crate::{
-    catalog::Table,
     dml::{Target, target::Change},
-    error::{SqlError, SqlResult, SqlState},
-    types::Datum,
     work::Work,
 };
 

@@ -6,6 +6,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, arrow::datum_at, values},
+};
 use kv::RowLockMode;
 use parking_lot::Mutex;
 use pg::{RowCheck, Value, WriteKind, Written};
@@ -18,7 +23,6 @@ use super::{
     triggers::{Triggers, Untouched},
 };
 use crate::{
-    catalog::Table,
     counters::Counter,
     dml::{
         Pair, Target,
@@ -26,10 +30,8 @@ use crate::{
         locking::{MAX_ROUNDS, changed_since, restless},
         target::Change,
     },
-    error::{SqlError, SqlResult, SqlState},
     query::binder::rows_of,
     reader::Reader,
-    types::{Datum, arrow::datum_at, values},
     work::Work,
 };
 

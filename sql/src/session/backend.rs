@@ -17,6 +17,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::{
+    Database, database,
+    error::{SqlError, SqlState},
+};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
@@ -27,9 +31,7 @@ use tokio::sync::Notify;
 use super::{CancelToken, Startup};
 use crate::{
     advisory::Advisory,
-    catalog::{Database, database},
     dml::Isolation,
-    error::{SqlError, SqlState},
     notify::{Notification, Pending},
     sequence::Sequences,
 };

@@ -9,7 +9,8 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use datafusion::sql::sqlparser::ast::Statement;
+use catalog::error::SqlResult;
+use sqlparser::ast::Statement;
 
 use super::{
     Active, Session, Step,
@@ -17,7 +18,7 @@ use super::{
     run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, guarded},
     simple::{Parsed, Queue},
 };
-use crate::{error::SqlResult, statement::Command};
+use crate::statement::Command;
 
 /// Steps held back at most: what is beyond is not worth the client's waiting.
 const MAX_STEPS: usize = 1000;

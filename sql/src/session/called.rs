@@ -4,16 +4,16 @@
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::{
+    access::SequenceUse,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    store,
+    types::{Datum, FormatSettings, PgType, Text, opaque},
+};
 use proto::wire::SignalRequest;
 
 use super::{Backend, Session, settings::Settings, transaction::State};
-use crate::{
-    access::SequenceUse,
-    advisory::{Ask, Name, Scope},
-    catalog::store,
-    error::{Severity, SqlError, SqlResult, SqlState},
-    types::{Datum, FormatSettings, PgType, Text, opaque},
-};
+use crate::advisory::{Ask, Name, Scope};
 
 /// Longest wait: what does not fit is cut to it, as nobody waits so long.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Entered,
+    error::{SqlError, SqlResult, SqlState, outside},
+    names,
+    system::table::SystemTable,
+    table_locks::Mode,
+    types::FormatSettings,
+};
 use futures::future::BoxFuture;
 
 use super::{Session, command::SchemaStatement, own, plan::PlanKind, portal::Running, transaction::State};
 use crate::{
-    catalog::{CatalogSnapshot, Entered},
-    error::{SqlError, SqlResult, SqlState},
-    query::catalog::table::SystemTable,
-    row_engine::{Ask, Called, Caller, Reply, RowPlan, Within, names, outside, run_within},
-    table_locks::Mode,
-    types::FormatSettings,
+    row_engine::{Ask, Called, Caller, Reply, RowPlan, Within, run_within},
     work::Work,
 };
 

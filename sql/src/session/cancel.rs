@@ -8,13 +8,11 @@ use std::{
     },
 };
 
+use catalog::error::{SqlError, SqlResult, SqlState};
 use kv::{Clock, Instant};
 use tokio::sync::Notify;
 
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    memory::{self, Account},
-};
+use crate::memory::{self, Account};
 
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]

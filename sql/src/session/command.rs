@@ -2,12 +2,22 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, DateTimeField, DiscardObject, Expr, Ident, ObjectType,
-    Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
+use catalog::{
+    CatalogSnapshot, Table,
+    access::{Class, Securable},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::{RelationName, folded, quoted},
+    planted::Planted,
+    system::oids,
+    table_locks::Mode,
+    types::{Datum, PgType},
 };
 use futures::FutureExt;
 use pg::access::AccessChange;
+use sqlparser::ast::{
+    AlterColumnOperation, AlterTable, AlterTableOperation, DateTimeField, DiscardObject, Expr, Ident, ObjectType,
+    Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
+};
 
 use super::{
     Session, TransactionStatus,
@@ -19,24 +29,15 @@ use super::{
     transaction::State,
 };
 use crate::{
-    access::{Class, Securable},
-    catalog::{CatalogSnapshot, Table},
     ddl::{
         Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
         drop_table, family, foreign_key, heirs, index, label::Relabel, locks, materialized, missing, object, owner,
         policy, rewrite::LateLock, role, sequence, truncate,
     },
     dml::Isolation,
-    error::{Severity, SqlError, SqlResult, SqlState},
     eval::{Compiler, ParamTypes, Refusal},
-    name::{RelationName, folded, quoted},
     notify::Change,
-    planted::Planted,
-    query::catalog::oids,
-    row_engine,
     statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
-    table_locks::Mode,
-    types::{Datum, PgType},
 };
 
 /// A statement that changes the schema.
@@ -227,7 +228,7 @@ impl Session {
     fn set(&mut self, set: &Set, single: bool) -> SqlResult<Running> {
         match set {
             Set::SingleAssignment { scope, variable, values, .. } => {
-                let local = matches!(scope, Some(datafusion::sql::sqlparser::ast::ContextModifier::Local));
+                let local = matches!(scope, Some(sqlparser::ast::ContextModifier::Local));
                 self.set_one(&variable.to_string(), values, (local, single))?;
             }
             Set::SetTimeZone { local, value } => {
@@ -424,7 +425,7 @@ impl Session {
     pub(super) async fn create_table(&mut self, statement: &Statement, sql: &str, single: bool) -> SqlResult<Running> {
         let (catalog, facts) = (self.snapshot(), self.facts());
         let mistake =
-            || Some(SqlError::located(row_engine::names::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?, sql));
+            || Some(SqlError::located(catalog::names::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?, sql));
         if create_table::generates(statement) {
             let is_of_clause = |error: &SqlError| {
                 error.position.is_some() && matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803")
@@ -573,7 +574,7 @@ impl Session {
         // A statement that fails may have changed a type already.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
-                crate::catalog::learned::learn(&before);
+                catalog::learned::learn(&before);
             }
         })?;
         owner::settle(&before, &mut pending)?;

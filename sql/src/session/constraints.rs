@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::RelationName,
+    names,
+};
 use futures::FutureExt;
 
 use super::{Session, TransactionStatus, portal::Running, run::guarded, settings::REPLICATION_ROLE};
 use crate::{
-    catalog::CatalogSnapshot,
     dml::{Integrity, Links},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::RelationName,
-    row_engine::names,
     statement::ConstraintsStatement,
 };
 

@@ -12,6 +12,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Entered, Sequence, Table,
+    access::SequenceUse,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    garbage,
+    name::quoted,
+    table_locks::Mode,
+    types::{Datum, PgType},
+};
 use futures::future::BoxFuture;
 use pg::{Timing, WriteKind};
 
@@ -24,17 +34,11 @@ use super::{
     transaction::State,
 };
 use crate::{
-    access::SequenceUse,
-    catalog::{CatalogSnapshot, Entered, Sequence, Table, acl, garbage},
     copy::{Input, RowWriter, columns_of},
     counters::Counter,
     dml::{BulkWriter, Certainty, Integrity, Target, foreign::Later},
-    error::{SqlError, SqlResult, SqlState},
     eval::cast,
-    name::quoted,
     statement::{Command, CopyStatement, check_no_parameters, parse_one},
-    table_locks::Mode,
-    types::{Datum, PgType},
 };
 
 /// Rows that are written or put into the transaction's buffer at a time.
@@ -337,7 +341,7 @@ impl Session {
         };
         let named = table.named_types().collect::<Vec<_>>().join(" ");
         if !named.is_empty() {
-            input.names = Some((crate::row_engine::names::of(&named, &snapshot)?, self.facts()));
+            input.names = Some((catalog::names::of(&named, &snapshot)?, self.facts()));
         }
         let sequence = |at: &usize| {
             let id = table.columns[*at].sequence.unwrap_or(0);

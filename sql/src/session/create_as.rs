@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::Statement;
+use catalog::{
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    types::{Datum, PgType},
+};
 use futures::future::BoxFuture;
+use sqlparser::ast::Statement;
 
 use super::{
     Session,
     command::SchemaStatement,
     portal::{Portal, Running},
 };
-use crate::{
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
-    statement::{Command, CreateAs, parse_one},
-    types::{Datum, PgType},
-};
+use crate::statement::{Command, CreateAs, parse_one};
 
 /// What has become of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

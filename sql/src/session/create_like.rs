@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, acl,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    system::made,
+};
 use futures::future::BoxFuture;
 use pg::{CreateLike, Like};
 
 use super::{Session, command::SchemaStatement, portal::Running};
 use crate::{
-    catalog::{CatalogSnapshot, ColumnDescriptor, acl},
     ddl::definition::{self, Definitions},
-    error::{SqlError, SqlResult, SqlState},
-    name::quoted,
-    query::catalog::made,
     statement::{Command, parse_one},
 };
 

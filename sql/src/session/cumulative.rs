@@ -2,16 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use catalog::{access::denied, error::SqlResult, system::oids, types::Datum};
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 
 use super::Session;
 use crate::{
-    access::denied,
     counters::{Counter, Totals},
-    error::SqlResult,
-    query::catalog::oids,
     statistics::{self, Summary},
-    types::Datum,
 };
 
 /// The statistics as one statement sees them.

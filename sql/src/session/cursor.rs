@@ -8,8 +8,13 @@
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{CloseCursor, Statement};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, folded},
+    types::{Datum, Format, PgType},
+};
 use pg::{Fetch, Motion};
+use sqlparser::ast::{CloseCursor, Statement};
 
 use super::{
     Session, Step,
@@ -18,11 +23,8 @@ use super::{
     step::{Field, RowBatch, RowShape},
 };
 use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    name::{RelationName, folded},
     row_engine::{self, RowPlan},
     statement::{Command, DeclareStatement},
-    types::{Datum, Format, PgType},
 };
 
 /// A statement's query runs inside of another statement: a type that does not hold itself.

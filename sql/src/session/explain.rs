@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, values},
+};
 use futures::future::BoxFuture;
 
 use super::{
@@ -11,7 +15,6 @@ use super::{
     step::RowShape,
 };
 use crate::{
-    error::{SqlError, SqlResult, SqlState},
     eval::Env,
     keyplan::run::Rows,
     query::{
@@ -20,7 +23,6 @@ use crate::{
     },
     row_engine,
     statement::{ExplainStatement, InnerStatement},
-    types::{Datum, values},
 };
 
 impl Session {

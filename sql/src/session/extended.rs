@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    names,
+    types::{Datum, Format, PgType, binary, text, values},
+};
 
 use super::{
     Active, Session, StatementDescription, Step,
@@ -11,12 +16,7 @@ use super::{
     portal::{Portal, Prepared, Progress, Source, Tag, check_count, no_portal, no_statement},
     step::Field,
 };
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    row_engine::names,
-    statement::Command,
-    types::{Datum, Format, PgType, binary, text, values},
-};
+use crate::statement::Command;
 
 impl Session {
     /// Parse: prepares a statement; `""` is the unnamed one. `param_oids` may be shorter than the parameters; 0 is "find out".

@@ -7,14 +7,15 @@
 //! The first two steps are settings, so transactions and savepoints undo them. The last step is a frame, which ends with its function.
 //! Roles are held by oid: a session never passes to a new role with an old name.
 
+use catalog::{
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+
 use super::{
     Session, Startup,
     settings::{Identity, REPLICATION_ROLE, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION},
     start_options,
-};
-use crate::{
-    access::denied,
-    error::{Severity, SqlError, SqlResult, SqlState},
 };
 
 impl Session {
@@ -135,7 +136,7 @@ impl Session {
         let may = |role: u32| catalog.acts_as(catalog.user(), role);
         match catalog.roles().named(target) {
             _ if catalog.is_superuser() => Ok(()),
-            Some(role) if !role.superuser && (may(role.oid) || may(crate::catalog::role::SIGNAL_BACKEND)) => Ok(()),
+            Some(role) if !role.superuser && (may(role.oid) || may(catalog::role::SIGNAL_BACKEND)) => Ok(()),
             Some(role) if !role.superuser => Err(denied(format!(
                 "must be a member of the role whose {what} is being {done} or member of pg_signal_backend"
             ))),

@@ -69,6 +69,11 @@ mod zone;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use catalog::{
+    Database, LeasedCatalog,
+    error::{SqlError, SqlResult},
+    table_locks::SessionId,
+};
 use futures::{FutureExt, future::BoxFuture};
 use kv::Instant;
 use proto::wire::SessionState;
@@ -85,12 +90,7 @@ use self::{
     simple::Queue,
     transaction::{State, Transaction},
 };
-use crate::{
-    catalog::{Database, LeasedCatalog},
-    error::{SqlError, SqlResult},
-    gateway::Gateway,
-    table_locks::{SessionId, TableLocks},
-};
+use crate::{gateway::Gateway, table_locks::TableLocks};
 
 /// What the startup packet says.
 #[derive(Clone, Debug, Default)]

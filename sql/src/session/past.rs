@@ -10,8 +10,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use datafusion::sql::sqlparser::ast::Statement;
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    store,
+    table_locks::Mode,
+};
 use proto::Timestamp;
+use sqlparser::ast::Statement;
 
 use super::{
     Session,
@@ -21,11 +27,8 @@ use super::{
     transaction::State,
 };
 use crate::{
-    catalog::{CatalogSnapshot, store},
     dml::Isolation,
-    error::{SqlError, SqlResult, SqlState},
     statement::{Moment, NEARBY},
-    table_locks::Mode,
 };
 
 /// How old a timestamp of PD's may be behind which the nearest replicas are read. Together with [`NEARBY`] what the documentation
@@ -108,7 +111,7 @@ impl Session {
                 if is_known { None } else { Some(Arc::new(store::load_past(&txn).await?.of_database(database))) };
             // Types that are dropped by now become known. The others keep their present form.
             if let Some(past) = &past {
-                [past, &catalog].into_iter().for_each(|catalog| crate::catalog::learned::learn(catalog));
+                [past, &catalog].into_iter().for_each(|catalog| catalog::learned::learn(catalog));
             }
             Ok((txn, past))
         };

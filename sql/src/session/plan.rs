@@ -5,19 +5,22 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use datafusion::sql::sqlparser::ast::{self, Statement};
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    access::SequenceUse,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    snapshot::{Actor, Searched},
+    table_locks::Mode,
+    types::{ColumnType, Datum, FormatSettings, PgType, Text, text},
+};
 use lru::LruCache;
 use parking_lot::Mutex;
 use pg::WriteKind;
+use sqlparser::ast::{self, Statement};
 
 use super::{own::OwnStatement, settings, step::Field};
 use crate::{
-    access::SequenceUse,
-    catalog::{
-        CatalogSnapshot, TableDescriptor, acl,
-        snapshot::{Actor, Searched},
-    },
-    error::{SqlError, SqlResult, SqlState},
     eval::Refusal,
     keyplan::{KeyPlan, ModifyPlan, compile},
     query::{self, normalise},
@@ -26,8 +29,6 @@ use crate::{
         Command, CopyStatement, CreateAs, DeclareStatement, ExplainStatement, Moment, PrepareStatement,
         SequenceStatement, locate::locate, parse_one,
     },
-    table_locks::Mode,
-    types::{ColumnType, Datum, FormatSettings, PgType, Text, text},
 };
 
 /// Shapes of statements a gateway keeps key plans (or the knowledge that there is none) for.

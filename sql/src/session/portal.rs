@@ -5,6 +5,11 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, Format, PgType},
+};
+
 use super::{
     copy::CopyOut,
     plan::StatementPlan,
@@ -13,12 +18,10 @@ use super::{
     tables::Named,
 };
 use crate::{
-    error::{SqlError, SqlResult, SqlState},
     keyplan::{by_index::IndexRead, run::RangeScan},
     query::Rows,
     reader::Reader,
     statement::Command,
-    types::{Datum, Format, PgType},
 };
 
 /// Most prepared statements and most portals of a session.

@@ -3,18 +3,20 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use datafusion::sql::sqlparser::ast::{ObjectName, Statement};
+use catalog::{
+    Table,
+    access::Securable,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::RelationName,
+};
 use proto::wire::OperatorState;
+use sqlparser::ast::{ObjectName, Statement};
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
-    access::Securable,
-    catalog::Table,
     ddl::{borders, create_table},
-    error::{Severity, SqlError, SqlResult, SqlState},
     eval::Env,
     gateway::GatewayConfig,
-    name::RelationName,
     statement::borders::{SplitStatement, Target},
 };
 

@@ -11,10 +11,17 @@ use std::{
 };
 
 use arrow::record_batch::RecordBatch;
-use datafusion::sql::sqlparser::ast::Statement;
+use catalog::{
+    CatalogSnapshot, Entered,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    table_locks::Mode,
+    types::{Datum, FormatSettings, PgType, values},
+};
 use futures::FutureExt;
 use kv::Txn;
 use pg::{WriteKind, authority::Authority};
+use sqlparser::ast::Statement;
 
 use super::{
     Session, Step,
@@ -26,16 +33,11 @@ use super::{
     transaction::State,
 };
 use crate::{
-    catalog::{CatalogSnapshot, Entered},
     counters::{Counter, statements},
     dml::{Isolation, Links, RowLocking, locking},
-    error::{SqlError, SqlResult, SqlState},
     keyplan::{KeyPlan, run as keyrun},
-    planted::Planted,
     row_engine::{self, Given, RowPlan},
     statement::parse_one,
-    table_locks::Mode,
-    types::{Datum, FormatSettings, PgType, values},
     work::Work,
 };
 

@@ -5,18 +5,17 @@
 
 use std::sync::Arc;
 
+use catalog::error::{SqlError, SqlResult, SqlState};
+
 use super::{
     Session, TransactionStatus,
     portal::Running,
     run::guarded,
     transaction::{ChangedSettings, Open, Savepoint, State},
 };
-use crate::{
-    ddl::{
-        Pending,
-        restore::{Kept, Move},
-    },
-    error::{SqlError, SqlResult, SqlState},
+use crate::ddl::{
+    Pending,
+    restore::{Kept, Move},
 };
 
 /// Savepoints that one transaction holds at a time at most; each keeps the settings it may bring back, some kilobytes.

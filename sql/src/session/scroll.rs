@@ -8,8 +8,9 @@
 
 use std::collections::VecDeque;
 
+use catalog::error::{SqlError, SqlResult, SqlState};
+
 use super::step::RowBatch;
-use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Bytes of rows that a cursor goes back over when neither SCROLL nor NO SCROLL was said.
 const BACK_BYTES: usize = 1 << 20;
@@ -127,10 +128,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{
-        session::step::RowShape,
-        types::{Datum, PgType},
-    };
+    use crate::session::step::RowShape;
+    use catalog::types::{Datum, PgType};
 
     fn rows(numbers: std::ops::RangeInclusive<i32>) -> RowBatch {
         let shape = RowShape { types: vec![PgType::Int4.plain()], settings: Default::default() };

@@ -2,15 +2,15 @@
 
 use std::{num::NonZeroUsize, sync::Arc};
 
-use lru::LruCache;
-use parking_lot::Mutex;
-
-use super::Session;
-use crate::catalog::{
+use catalog::{
     CatalogSnapshot, acl,
     descriptor::TEMPORARY,
     snapshot::{Actor, Searched},
 };
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use super::Session;
 
 /// Combinations of user and search path whose catalogs a gateway keeps. Each catalog holds a pointer for each object.
 const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");

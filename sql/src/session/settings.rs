@@ -6,19 +6,21 @@ use std::{
     time::Duration,
 };
 
+use catalog::{
+    Roles,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    role::POSTGRES_OID,
+    snapshot::Actor,
+    system::oids,
+    types::FormatSettings,
+};
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
 use super::{
     idle_settings::{self, Idle},
     zone,
 };
-use crate::{
-    catalog::{Roles, role::POSTGRES_OID, snapshot::Actor},
-    dml::Isolation,
-    error::{Severity, SqlError, SqlResult, SqlState},
-    query::catalog::oids,
-    types::FormatSettings,
-};
+use crate::dml::Isolation;
 
 pub use pg::facts::SERVER_VERSION;
 /// Settings of a client's own that a session keeps at most: each is a few words.

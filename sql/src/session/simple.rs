@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, future::poll_fn, sync::Arc, task::Poll};
 
+use catalog::{error::SqlResult, types::Datum};
+
 use super::{
     Active, Session, Step,
     batch::Batch,
@@ -10,11 +12,7 @@ use super::{
     portal::{Portal, Prepared, Progress},
     transaction::State,
 };
-use crate::{
-    error::SqlResult,
-    statement::{Command, check_no_parameters, split},
-    types::Datum,
-};
+use crate::statement::{Command, check_no_parameters, split};
 
 /// After so many statements of one message other tasks of the thread have their turn: each of them may end without waiting for anything.
 const STATEMENTS_AT_ONCE: usize = 64;

@@ -1,5 +1,14 @@
 //! `pg_table_size` and its kin (manual, 9.27.7): the bytes of one replica, as the stores tell them.
 
+use catalog::{
+    CatalogSnapshot, Table,
+    access::Securable,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    role::READ_ALL_STATS,
+    system::oids,
+    types::Datum,
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use proto::{
     KeyRange,
@@ -7,13 +16,6 @@ use proto::{
 };
 
 use super::Session;
-use crate::{
-    access::Securable,
-    catalog::{CatalogSnapshot, Table, acl, role::READ_ALL_STATS},
-    error::{SqlError, SqlResult, SqlState},
-    query::catalog::oids,
-    types::Datum,
-};
 
 /// Ranges that are measured at a time.
 const MAX_PARALLEL: usize = 8;

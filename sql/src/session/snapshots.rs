@@ -2,13 +2,11 @@
 //!
 //! An identifier has the exporter's process id and the timestamp. The exporter's open transaction keeps the versions from garbage collection.
 
+use catalog::error::{SqlError, SqlResult, SqlState};
 use proto::Timestamp;
 
 use super::{Session, portal::Running};
-use crate::{
-    dml::Isolation,
-    error::{SqlError, SqlResult, SqlState},
-};
+use crate::dml::Isolation;
 
 fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
     let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
@@ -61,7 +59,7 @@ impl Session {
                 "cannot import a snapshot from a different database",
             ));
         }
-        self.adopt(&txn)?.unread = false;
+        self.begin_with(&txn)?.unread = false;
         Ok(Running::done("SET"))
     }
 }

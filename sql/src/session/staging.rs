@@ -10,17 +10,21 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    Table,
+    error::{SqlResult, SqlState},
+    garbage,
+    table_locks::Mode,
+};
 use kv::ScanOptions;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::{Session, run::guarded};
 use crate::{
-    catalog::{Table, garbage},
     ddl::{Pending, foreign_key},
     dml::{Certainty, Target},
-    error::{SqlResult, SqlState},
     gateway::Gateway,
-    table_locks::{Ask, Mode},
+    table_locks::Ask,
 };
 
 /// From so many rows on, a bulk load saves more time than the change of the catalog costs.

@@ -1,6 +1,6 @@
 //! `options` of the start-up packet, a command line for the server: `-c name=value -csearch_path="a",public --jit=off`. PURE.
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState};
 
 /// The settings of a startup packet in the order in which they apply: those of `options` first.
 pub(super) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, String)>> {

@@ -7,12 +7,12 @@ use arrow::{
     record_batch::RecordBatch,
 };
 use bytes::{BufMut, BytesMut};
-
-use crate::{
-    copy::out::CopyMessages,
+use catalog::{
     error::SqlResult,
     types::{ColumnType, Datum, Format, FormatSettings, PgType, arrow::datum_at, binary, text},
 };
+
+use crate::copy::out::CopyMessages;
 
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]

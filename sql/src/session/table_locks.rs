@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::Lock;
+use catalog::{
+    CatalogSnapshot, Entered, Table, acl,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+    table_locks::Mode,
+};
+use sqlparser::ast::Lock;
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
-    catalog::{CatalogSnapshot, Entered, Table, acl},
     dml::locking,
-    error::{SqlError, SqlResult, SqlState},
-    name::RelationName,
-    table_locks::{Ask, Mode, Wanted, not_available},
+    table_locks::{Ask, Wanted, not_available},
 };
 
 impl Session {

@@ -1,16 +1,20 @@
 //! System tables about the session that reads them: its settings, prepared statements and cursors.
 
-use std::{collections::HashMap, sync::LazyLock};
-
-use super::{Session, portal::Hold, settings::Settings};
-use crate::{
+use catalog::{
     error::SqlResult,
-    login,
-    query::catalog::{
-        PG_CATALOG, roles,
+    system::{
+        PG_CATALOG, privileges,
         table::{SystemTable, text, truth},
     },
     types::Datum,
+};
+use pg::Value;
+use std::{collections::HashMap, sync::LazyLock};
+
+use super::{Session, portal::Hold, settings::Settings};
+use crate::login::{
+    self,
+    rules::{ClientCert, Method, Rule, Word},
 };
 
 /// How a statement or a cursor got its name.
@@ -119,7 +123,7 @@ impl Session {
             "pg_settings" => pg_settings(&self.seen_settings()?),
             "pg_prepared_statements" => self.pg_prepared_statements(),
             "pg_hba_file_rules" => {
-                roles::pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
+                pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
             }
             "pg_cursors" => self.pg_cursors(),
             _ => return Ok(None),
@@ -159,6 +163,36 @@ impl Session {
         }
         rows
     }
+}
+
+/// The login rules. They were checked when they were set, so no row has an error.
+fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
+    let word = |text: &str| Value::Text(text.to_owned());
+    let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));
+    let row = |rule: &Rule| {
+        let method = match rule.method {
+            Method::Trust => "trust",
+            Method::Reject => "reject",
+            Method::Scram => "scram-sha-256",
+            Method::Cert => "cert",
+        };
+        let option =
+            rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
+        vec![
+            Value::Int4(rule.line as i32),
+            word(rule.tls.map_or("host", |tls| if tls { "hostssl" } else { "hostnossl" })),
+            list(&rule.databases),
+            list(&rule.users),
+            rule.network.map_or(word("all"), |network| word(&network.addr().to_string())),
+            rule.network.map_or(Value::Null, |network| word(&network.netmask().to_string())),
+            word(method),
+            option.map_or(Value::Null, |option| privileges::array([format!("clientcert={option}")].into_iter())),
+            Value::Null,
+        ]
+    };
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
+    rows.extend(rules.iter().map(row).collect());
+    rows
 }
 
 #[cfg(test)]

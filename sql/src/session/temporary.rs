@@ -1,14 +1,16 @@
 //! The end of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session.
 
+use catalog::{
+    Table,
+    error::{Severity, SqlError, SqlResult},
+    family::OnCommit,
+    name::quoted,
+    role::POSTGRES_OID,
+};
 use pg::ObjectKind;
 
 use super::{Session, command::SchemaStatement};
-use crate::{
-    catalog::{Table, family::OnCommit, role::POSTGRES_OID},
-    error::{Severity, SqlError, SqlResult},
-    name::quoted,
-    statement::{Command, parse_one},
-};
+use crate::statement::{Command, parse_one};
 
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.

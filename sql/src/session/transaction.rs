@@ -2,23 +2,27 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Fence,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    garbage, learned,
+    planted::Planted,
+    store,
+    system::oids,
+};
 use futures::FutureExt;
 use kv::{CommitOptions, DetachedRows, Floor, Txn};
 use parking_lot::Mutex;
 
 use super::{Session, TransactionStatus, settings::Values};
 use crate::{
-    catalog::{CatalogSnapshot, Fence, garbage, learned, store},
     counters::Counter,
     ddl::{Pending, restore},
     dml::{
         Isolation, Target,
         foreign::{Deferred, Place},
     },
-    error::{Severity, SqlError, SqlResult, SqlState},
     notify,
-    planted::Planted,
-    query::catalog::oids,
     reader::Reader,
     table_locks::TableLocks,
 };
@@ -218,12 +222,12 @@ impl Session {
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
-        self.adopt(&txn)?;
+        self.begin_with(&txn)?;
         Ok(txn)
     }
 
     /// Makes a new `kv` transaction that of the open transaction.
-    pub(super) fn adopt(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
+    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
         let open = self.open(false)?;
         (open.txn, open.unread) = (Some(txn.clone()), true);
         self.transaction.fence.begins(txn.start_ts().0);

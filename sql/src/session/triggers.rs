@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{Statement, Truncate};
+use catalog::error::SqlResult;
 use pg::{Event, Firing, Operation, Timing};
+use sqlparser::ast::{Statement, Truncate};
 
 use super::{Session, command::SchemaStatement, portal::Running};
 use crate::{
     ddl::truncate,
-    error::SqlResult,
     row_engine::{Called, RowPlan, Within},
 };
 

@@ -7,9 +7,8 @@
 //! | `-7`: hours east | `<-07>+07` |
 //! | `INTERVAL '+02:00'`: east | `<+02>-02` |
 
+use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::Zone;
-
-use crate::error::{SqlError, SqlResult, SqlState};
 
 const HOUR: i64 = 3600;
 

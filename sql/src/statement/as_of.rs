@@ -13,14 +13,14 @@
 
 use std::time::Duration;
 
-use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
-use proto::Timestamp;
-
-use super::parse::characters;
-use crate::{
+use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
+use proto::Timestamp;
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
+
+use super::parse::characters;
 
 /// A time of the past, as it was said.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::{
+use catalog::error::SqlResult;
+use sqlparser::{
     ast::{self, Expr, ObjectName},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
     keywords::Keyword,
@@ -21,7 +22,6 @@ use datafusion::sql::sqlparser::{
 };
 
 use super::parse::{MAX_DEPTH, syntax};
-use crate::error::SqlResult;
 
 /// A statement with a SPLIT clause.
 #[derive(Clone, Debug)]
@@ -166,7 +166,7 @@ fn between(parser: &mut Parser<'_>) -> Result<Option<Box<(Expr, Expr)>>, ParserE
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::SqlState;
+    use catalog::error::SqlState;
 
     fn one(sql: &str) -> SplitStatement {
         parse(sql, sql).expect("it parses").expect("it has a clause")

@@ -1,11 +1,9 @@
 //! SET CONSTRAINTS, which the parser does not know. PURE.
 
-use datafusion::sql::sqlparser::{
-    ast::ObjectName, dialect::PostgreSqlDialect, keywords::Keyword, parser::Parser, tokenizer::Token,
-};
+use catalog::error::{SqlError, SqlResult};
+use sqlparser::{ast::ObjectName, dialect::PostgreSqlDialect, keywords::Keyword, parser::Parser, tokenizer::Token};
 
 use super::parse::{MAX_DEPTH, syntax};
-use crate::error::{SqlError, SqlResult};
 
 /// SET CONSTRAINTS.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,9 @@
 //! COPY and what its options mean, by the rules of PostgreSQL 15. PURE.
 
+use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::copy::{Said, SaidOption};
 
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    session::settings::encoding,
-};
+use crate::session::settings::encoding;
 
 /// COPY … FROM STDIN or TO STDOUT.
 #[derive(Clone, Debug)]

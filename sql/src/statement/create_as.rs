@@ -1,12 +1,11 @@
 //! CREATE TABLE … AS query, and SELECT … INTO: a table is made of a query's columns, then filled. PURE.
 
-use datafusion::sql::sqlparser::{
+use catalog::error::{SqlError, SqlResult};
+use sqlparser::{
     dialect::PostgreSqlDialect,
     keywords::Keyword,
     tokenizer::{Location, Token, TokenWithSpan, Tokenizer},
 };
-
-use crate::error::{SqlError, SqlResult};
 
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq, Eq)]

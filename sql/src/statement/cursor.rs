@@ -1,7 +1,8 @@
 //! DECLARE and the query in it. PURE.
 
+use catalog::error::{SqlError, SqlResult};
+
 use super::{Command, parse_one};
-use crate::error::{SqlError, SqlResult};
 
 /// DECLARE … CURSOR.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! sqlparser does not know it. It asks that a read-only serializable transaction waits until it is safe; here one always is, from
 //! its first moment on, so nothing follows from it.
 
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Word};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 
 /// Whether a statement that begins with this word, in capitals, may have the mode.
 pub fn may_have(first_word: &str) -> bool {
@@ -45,7 +45,7 @@ fn is_word(token: &Token, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
+    use sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
 
     use super::*;
 

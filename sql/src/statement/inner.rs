@@ -1,16 +1,16 @@
 //! EXPLAIN and PREPARE, which are about another statement. PURE.
 
-use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::PgType,
+};
 use pg::{
     Inner,
     copy::{Said, SaidOption},
 };
+use sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
 
 use super::{Command, copy, parse_one, type_names};
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    types::PgType,
-};
 
 /// A statement in another one.
 #[derive(Clone, Debug)]

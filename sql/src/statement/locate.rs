@@ -3,12 +3,11 @@
 //! Whoever finds out that a column or table does not exist has no text at hand. The error says the name; here the statement's
 //! tokens are searched for it, at the places where such a name can stand.
 
-use datafusion::sql::sqlparser::{
+use catalog::error::{SqlError, SqlState};
+use sqlparser::{
     dialect::PostgreSqlDialect,
     tokenizer::{Token, TokenWithSpan, Tokenizer, Word},
 };
-
-use crate::error::{SqlError, SqlState};
 
 /// The error with its position in `sql`, where its name is found there.
 pub fn locate(error: SqlError, sql: &str) -> SqlError {

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{Ident, ObjectName, ObjectType, Statement};
+use catalog::error::{SqlError, SqlResult};
+use sqlparser::ast::{Ident, ObjectName, ObjectType, Statement};
 
 use super::{Command, CreateAs, create_as, parse_one};
-use crate::error::{SqlError, SqlResult};
 
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq)]

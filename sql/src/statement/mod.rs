@@ -21,9 +21,8 @@ pub mod type_names;
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
-
-use crate::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState};
+use sqlparser::ast;
 
 pub use as_of::{Moment, NEARBY};
 pub use borders::SplitStatement;

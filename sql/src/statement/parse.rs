@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::{
+use catalog::error::{SqlError, SqlResult, SqlState};
+use sqlparser::{
     ast,
     dialect::PostgreSqlDialect,
     keywords::Keyword,
@@ -14,7 +15,6 @@ use super::{
     Command, as_of, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, respelled, row_lock,
     sequence, split::skip_blank,
 };
-use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Stack that a thread needs which runs sessions: parser, planner and expressions recurse as deep as a statement is nested, and
 /// the bounds below are what this much stack holds in a debug build.

@@ -2,7 +2,7 @@
 //!
 //! sqlparser wants one. Each gets the type `unknown`, which no column can have.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     keywords::Keyword,
     tokenizer::{Token, TokenWithSpan, Whitespace, Word},
 };
@@ -72,7 +72,7 @@ fn is_blank(token: &TokenWithSpan) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
+    use sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
 
     use super::*;
 

@@ -9,12 +9,11 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::{
+use catalog::error::{SqlError, SqlResult};
+use sqlparser::{
     ast::{BinaryOperator, Expr, Statement, UnaryOperator, Value, VisitMut, VisitorMut},
     tokenizer::{Token, TokenWithSpan},
 };
-
-use crate::error::{SqlError, SqlResult};
 
 /// Puts the operands where PostgreSQL has them. 42601 for comparisons in a row.
 pub fn regroup(statement: &mut Statement) -> SqlResult<()> {
@@ -128,10 +127,8 @@ fn is_word(token: &Token, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::{
-        error::SqlState,
-        statement::{Command, parse_one},
-    };
+    use crate::statement::{Command, parse_one};
+    use catalog::error::SqlState;
 
     fn read(expr: &str) -> String {
         match parse_one(&format!("SELECT {expr}")).expect("it is read") {

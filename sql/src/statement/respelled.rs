@@ -2,7 +2,7 @@
 //!
 //! When the parser fails and PostgreSQL's grammar takes the statement, the parser gets a second try with the plain spellings.
 
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 /// A pattern, and what takes its place.
 ///

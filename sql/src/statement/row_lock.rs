@@ -9,13 +9,12 @@
 //!   (SELECT id FROM q LIMIT 1 FOR UPDATE OF "ROW_LOCK_MODE_NO_KEY_UPDATE".q SKIP LOCKED)
 //! ```
 
-use datafusion::sql::sqlparser::{
+use catalog::error::{SqlError, SqlResult};
+use kv::{OnLocked, RowLockMode};
+use sqlparser::{
     ast::{Ident, LockClause, LockType, NonBlock, ObjectName, Query, Statement},
     tokenizer::{Token, TokenWithSpan, Whitespace, Word},
 };
-use kv::{OnLocked, RowLockMode};
-
-use crate::error::{SqlError, SqlResult};
 
 /// One clause.
 #[derive(Clone, Debug, PartialEq, Eq)]

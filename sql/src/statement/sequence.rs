@@ -4,7 +4,12 @@
 //! statements are parsed here, the options of an identity column are put in the parser's order, and OVERRIDING is
 //! taken out of the text and kept in a part of the parsed INSERT that PostgreSQL's grammar has no use for.
 
-use datafusion::sql::sqlparser::{
+use catalog::{
+    error::{SqlError, SqlResult},
+    name::folded,
+    types::ColumnType,
+};
+use sqlparser::{
     ast::{self, Ident, ObjectName},
     dialect::PostgreSqlDialect,
     parser::{Parser, ParserError},
@@ -14,11 +19,6 @@ use datafusion::sql::sqlparser::{
 use super::{
     parse::{MAX_DEPTH, syntax},
     type_names,
-};
-use crate::{
-    error::{SqlError, SqlResult},
-    name::folded,
-    types::ColumnType,
 };
 
 /// CREATE or ALTER SEQUENCE.
@@ -394,7 +394,7 @@ pub fn overriding(sql: &str) -> Option<(Overriding, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::SqlState;
+    use catalog::error::SqlState;
 
     fn parsed(sql: &str) -> SqlResult<SequenceStatement> {
         parse(sql, sql).map(|parsed| parsed.expect(sql))

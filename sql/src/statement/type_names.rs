@@ -1,6 +1,13 @@
 //! Type names of the parser as PostgreSQL types.
 
-use datafusion::sql::sqlparser::{
+use catalog::{
+    CatalogSnapshot, database,
+    error::{SqlError, SqlResult, SqlState},
+    name::folded,
+    system::oids,
+    types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
+};
+use sqlparser::{
     ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, Ident, ObjectName, TimezoneInfo},
     dialect::PostgreSqlDialect,
     parser::Parser,
@@ -8,13 +15,6 @@ use datafusion::sql::sqlparser::{
 };
 
 use super::parse::MAX_DEPTH;
-use crate::{
-    catalog::{CatalogSnapshot, database},
-    error::{SqlError, SqlResult, SqlState},
-    name::folded,
-    query::catalog::oids,
-    types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
-};
 
 /// The type a name means. 42704 for none, 0A000 for one of PostgreSQL's that has to wait.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {

@@ -19,17 +19,21 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use kv::{Client, Instant, Run, ScanOptions, Txn};
+use catalog::{
+    LeasedCatalog, Table,
+    error::SqlResult,
+    record,
+    store::{self, SAMPLES, SUMMARIES, statistics_key},
+};
+use kv::{Client, Instant, Run, ScanOptions};
 use lru::LruCache;
 use parking_lot::Mutex;
-use proto::keyspace::{SQL_KEYSPACE, index_prefix, index_range};
+use proto::keyspace::{SQL_KEYSPACE, index_range};
 use tokio::sync::Notify;
 
 pub use self::sample::{ColumnSummary, Summary};
 use crate::{
-    GatewayConfig, SqlResult,
-    catalog::{LeasedCatalog, Table, record, store},
+    GatewayConfig,
     counters::{Counter, Counters},
     session::simple::others_first,
 };
@@ -37,8 +41,6 @@ use crate::{
 /// Below so many rows every plan is fast. Statistics then change no plan, and so no order of rows.
 pub(crate) const LEAST_ROWS: u64 = 1000;
 
-const SUMMARIES: u32 = 0;
-const SAMPLES: u32 = 1;
 /// A gateway sees the analyses of other gateways after this time at most.
 const CACHED_FOR: Duration = Duration::from_secs(10);
 /// Tables whose samples a gateway keeps: 64 MiB at most.
@@ -74,18 +76,13 @@ pub struct Statistics {
     wanted: Notify,
 }
 
-fn key(index: u32, storage_id: u32) -> Bytes {
-    [&index_prefix(SQL_KEYSPACE, store::STATISTICS, index)[..], &storage_id.to_be_bytes()].concat().into()
-}
-
-/// Deletes the statistics of a storage id in `txn`.
-pub(crate) fn forget(txn: &Txn, storage_id: u32) -> SqlResult<()> {
-    Ok([SUMMARIES, SAMPLES].into_iter().try_for_each(|index| txn.delete(key(index, storage_id)))?)
-}
-
 /// The stored statistics of a table, if it was ever analysed.
 pub(crate) async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableStatistics>> {
-    let values = client.begin().await?.get_many(&[key(SUMMARIES, storage_id), key(SAMPLES, storage_id)]).await?;
+    let values = client
+        .begin()
+        .await?
+        .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
+        .await?;
     let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
     Ok(Some(TableStatistics {
         summary: record::record_of(summary)?,
@@ -156,8 +153,8 @@ impl Statistics {
         let (summary, sample) = sampler.finish(table)?;
         let summary = Summary { analysed_us: self.config.clock.wall_us(), automatic, ..summary };
         let txn = self.config.client.begin().await?;
-        txn.put(key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
-        txn.put(key(SAMPLES, table.storage_id), sample.bytes().clone())?;
+        txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
+        txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         match store::commit(&txn).await {
             // After a conflict, another analysis has just stored its result.
             Err(error) if !error.is_retryable() => return Err(error.into()),

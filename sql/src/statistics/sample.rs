@@ -8,14 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::{TableDescriptor, error::SqlResult};
 use kv::{Rows, Run};
 use prost::Message;
 
-use crate::{
-    SqlResult,
-    catalog::TableDescriptor,
-    codec::{TableCodec, table::alone},
-};
+use crate::codec::{TableCodec, table::alone};
 
 /// Rows from which distinct values are estimated: as many as PostgreSQL takes by default.
 const DRAWN_ROWS: usize = 30_000;

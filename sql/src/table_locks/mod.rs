@@ -37,32 +37,27 @@
 //! | `weak` | waiting at a barrier |
 //! | `writers` | waiting for who writes a table now, while others go on |
 
-pub mod barriers;
-pub mod mode;
-pub mod record;
 mod strong;
 mod weak;
 mod writers;
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use catalog::{
+    Fence, LeasedCatalog,
+    error::{SqlError, SqlResult, SqlState},
+    table_locks::{
+        Mode, Modes, SessionId, damaged,
+        record::{self, Holder},
+    },
+};
 use futures::future::{BoxFuture, Shared};
-use kv::{Client, CommitOptions, Floor, Instant, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{CommitOptions, Floor, Instant, OnLocked, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
-use self::record::Holder;
 pub(crate) use self::weak::Wanted;
-pub use self::{
-    barriers::Barriers,
-    mode::{Mode, Modes},
-    record::SessionId,
-};
-use crate::{
-    catalog::{Fence, LeasedCatalog},
-    error::{SqlError, SqlResult, SqlState},
-    gateway::GatewayConfig,
-};
+use crate::gateway::GatewayConfig;
 
 /// Strong locks of one transaction at most, each with a row in some leader's memory and a record.
 const MAX_LOCKS: usize = 10_000;
@@ -155,28 +150,10 @@ pub(crate) fn not_available(table: &str) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{table}\""))
 }
 
-fn damaged() -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, "the record of a table's lock is damaged")
-}
-
 /// Who locks a table, as `txn` sees it.
 async fn read(txn: &Txn, table: u32) -> SqlResult<Vec<Holder>> {
     let Some(record) = txn.get(&record::holders_key(table)).await? else { return Ok(Vec::new()) };
     record::decode(record).ok_or_else(damaged)
-}
-
-/// Who locks which table.
-pub(crate) async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> {
-    let txn = client.begin().await?;
-    let mut records = BTreeMap::new();
-    let mut scan = txn.scan(ScanOptions { range: record::all_holders(), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            let table = record::table_of_holders(&key).ok_or_else(damaged)?;
-            records.insert(table, record::decode(value).ok_or_else(damaged)?);
-        }
-    }
-    Ok(records)
 }
 
 /// `false`: another session was there first, or the answer is lost; look again.

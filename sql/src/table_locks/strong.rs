@@ -3,6 +3,14 @@
 use std::{collections::BTreeSet, pin::pin, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store,
+    table_locks::{
+        Mode, Modes,
+        record::{self, Holder, SessionId},
+    },
+};
 use futures::{
     FutureExt,
     future::{Either, join_all, join3, select},
@@ -13,15 +21,7 @@ use proto::{
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
 };
 
-use super::{
-    Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, Mode, Modes, TableLocks, read,
-    record::{self, Holder, SessionId},
-    write,
-};
-use crate::{
-    catalog::store,
-    error::{SqlError, SqlResult, SqlState},
-};
+use super::{Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, TableLocks, read, write};
 
 /// A lock that is being taken; given back when that ends otherwise.
 struct Taking<'a> {

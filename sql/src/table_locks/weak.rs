@@ -2,14 +2,17 @@
 
 use std::{pin::pin, time::Duration};
 
+use catalog::{
+    error::SqlResult,
+    table_locks::{
+        Mode, Modes,
+        record::{self, Holder},
+    },
+};
 use futures::future::{Either, select};
 use kv::{RowLockMode, Txn};
 
-use super::{
-    Ask, FIRST_PAUSE, MAX_PAUSE, Mode, Modes, TableLocks, read,
-    record::{self, Holder},
-};
-use crate::error::SqlResult;
+use super::{Ask, FIRST_PAUSE, MAX_PAUSE, TableLocks, read};
 
 /// Of so many looks at the record one asks all nodes whether who stands in it lives.
 const LOOKS_FOR_DEAD: u32 = 10;

@@ -6,12 +6,17 @@ use std::{
     pin::pin,
 };
 
+use catalog::{
+    error::SqlResult,
+    planted::Planted,
+    table_locks::{Mode, Modes, record},
+};
 use futures::future::{Either, select};
 use kv::Txn;
 use proto::{Timestamp, wire::TableUse};
 
-use super::{Ask, FIRST_PAUSE, MAX_PAUSE, Mode, Modes, record};
-use crate::{error::SqlResult, gateway::Gateway, planted::Planted};
+use super::{Ask, FIRST_PAUSE, MAX_PAUSE};
+use crate::gateway::Gateway;
 
 /// A session's process id and its transaction; 0: it has no timestamp yet.
 type Writer = (u32, u64);

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    types::{Decimal, PgType},
+};
 use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    catalog::{ColumnDescriptor, TableDescriptor},
     copy::RowWriter,
     statement::{Command, parse_one},
-    types::{Decimal, PgType},
 };
 
 fn column(id: u32, name: &str, column_type: ColumnType, nullable: bool, default: Option<&str>) -> ColumnDescriptor {

@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table,
+    access::Securable,
+    error::{SqlError, SqlResult},
+    foreign_key::Action,
+    name::quoted,
+    names,
+    types::{ColumnType, Datum},
+};
 use kv::RowLockMode;
 use pg::WriteKind;
 
 use super::{Gone, Integrity, Pair, Statement, at, castable, name_of, types_of};
 use crate::{
-    access::Securable,
-    catalog::{ForeignKeyDescriptor, Table, foreign_key::Action},
     counters::Counter,
     dml::{Certainty, Target, target::Change},
-    error::{SqlError, SqlResult},
     eval::{Env, cast},
     keyplan::compile::default_scalar,
-    name::quoted,
-    row_engine::names,
-    types::{ColumnType, Datum},
 };
 
 impl Integrity<'_> {

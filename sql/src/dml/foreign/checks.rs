@@ -3,14 +3,17 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::names,
+    types::Datum,
+};
 
 use super::{Gone, Integrity, at, name_of, parent_values, types_of};
 use crate::{
-    catalog::{ForeignKeyDescriptor, Table, TableDescriptor, foreign_key::names},
     codec::TableCodec,
     dml::{target::shown, unique::all_distinct},
-    error::{SqlError, SqlResult, SqlState},
-    types::Datum,
 };
 
 /// Something to be found out about a constraint.

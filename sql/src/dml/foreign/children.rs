@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    error::SqlResult,
+    types::{Datum, PgType},
+};
 use kv::{OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::KeyRange;
 
 use super::{Integrity, at, name_of, parents::changed, types_of};
 use crate::{
-    catalog::{ForeignKeyDescriptor, Table, TableDescriptor},
     codec::{IndexCodec, KeyForm},
     dml::{
         Isolation, Target,
         locking::{MAX_ROUNDS, changed_since, restless},
     },
-    error::SqlResult,
     query::scan::{bounds::prefix_end, by_index::may_be_gone},
-    types::{Datum, PgType},
 };
 
 /// A child.

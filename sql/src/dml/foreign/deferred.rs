@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+};
 use pg::{Firing, TriggerModes};
 
 use super::{
     Integrity, Links,
     checks::{Check, Subject},
 };
-use crate::{
-    catalog::{CatalogSnapshot, foreign_key::Deferral},
-    ddl::restore::{self, Move},
-    error::{SqlError, SqlResult, SqlState},
-};
+use crate::ddl::restore::{self, Move};
 
 /// Checks of one transaction at most: some 200 bytes each.
 const MAX_CHECKS: usize = 1_000_000;

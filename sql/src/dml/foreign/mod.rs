@@ -33,17 +33,20 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Action,
+    planted::{Plant, Planted},
+    types::{ColumnType, Datum, FormatSettings, PgType},
+};
 use parking_lot::Mutex;
 
 use super::{RowLocking, target::Change, unique};
 use crate::{
-    catalog::{CatalogSnapshot, ForeignKeyDescriptor, Table, foreign_key::Action},
     codec::{TableCodec, key},
-    error::{SqlError, SqlResult, SqlState},
     eval::cast,
-    planted::{Plant, Planted},
     reader::Reader,
-    types::{ColumnType, Datum, FormatSettings, PgType},
 };
 
 pub(super) use checks::{Check, Subject};
@@ -382,7 +385,7 @@ fn castable(value: &Datum, from: PgType, to: PgType) -> Datum {
         return value.clone();
     }
     let mut shown = String::new();
-    crate::types::text::format(value, from.plain(), &FormatSettings::default(), &mut shown);
+    catalog::types::text::format(value, from.plain(), &FormatSettings::default(), &mut shown);
     Datum::text(match from.below_domains() {
         PgType::Bpchar => shown.trim_end_matches(' '),
         PgType::Numeric if shown.contains('.') => shown.trim_end_matches('0').trim_end_matches('.'),

@@ -1,17 +1,20 @@
 //! Parents: whether they are there, and that they stay.
 
 use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::PRIMARY_INDEX,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    types::Datum,
+};
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{Integrity, at, name_of, types_of};
 use crate::{
-    catalog::{ForeignKeyDescriptor, Table, TableDescriptor, descriptor::PRIMARY_INDEX},
     codec::{IndexCodec, KeyForm, TableCodec},
     dml::locking::{MAX_ROUNDS, restless},
-    error::{SqlError, SqlResult, SqlState},
-    planted::Planted,
-    types::Datum,
 };
 
 /// How a constraint finds parents.

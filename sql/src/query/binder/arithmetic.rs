@@ -14,6 +14,7 @@ use arrow::{
     datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float32Type, Float64Type, i256},
     error::ArrowError,
 };
+use catalog::error::SqlError;
 use datafusion::{
     common::{Result, ScalarValue},
     logical_expr::{
@@ -21,10 +22,7 @@ use datafusion::{
     },
 };
 
-use crate::{
-    error::SqlError,
-    query::{failure::external, types},
-};
+use crate::query::{failure::external, types};
 
 /// Digits behind the point of a numeric quotient, unless an operand has more: PostgreSQL gives at least 16 significant ones.
 pub const DIVISION_SCALE: i8 = 16;
@@ -152,8 +150,9 @@ fn named(error: ArrowError, data_type: &DataType) -> SqlError {
 
 /// Float arithmetic; where finite operands give infinity the value is out of range.
 fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
-    let out_of_range =
-        || external(SqlError::new(crate::error::SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+    let out_of_range = || {
+        external(SqlError::new(catalog::error::SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"))
+    };
     let (l, r) = (floats(left), floats(right));
     let result = native(op, left, right).map_err(|error| external(named(error, &DataType::Float64)))?;
     for row in 0..result.len() {

@@ -1,5 +1,9 @@
 //! Comparisons, and what a value is sorted, grouped and joined by.
 
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
 use datafusion::logical_expr::{BinaryExpr, Expr as Df, Operator, cast};
 use pg::tree;
 
@@ -7,10 +11,6 @@ use super::{
     function::{self, Work},
     held::{Held, data_type, fixed},
     refused,
-};
-use crate::{
-    error::SqlResult,
-    types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
 
 /// The operator of a comparison function, where it is one that Arrow has.

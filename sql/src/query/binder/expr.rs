@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use catalog::{
+    access::SequenceUse,
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
 use datafusion::{
     common::ScalarValue,
     functions::core::expr_fn::coalesce,
@@ -18,11 +23,6 @@ use super::{
     function::{self, Work},
     held::{Held, data_type, fixed, form_of, unified},
     next_value, planned, refused,
-};
-use crate::{
-    access::SequenceUse,
-    error::SqlResult,
-    types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
 
 /// The digits that integers need.

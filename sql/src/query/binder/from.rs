@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
+use catalog::{
+    ColumnDescriptor, Table,
+    error::{SqlError, SqlResult},
+    types::{ColumnType, PgType},
+};
 use datafusion::{
     common::TableReference,
     datasource::{MemTable, TableProvider, provider_as_source},
@@ -19,12 +24,9 @@ use super::{
     planned, refused,
 };
 use crate::{
-    catalog::{ColumnDescriptor, Table},
     codec::{TableCodec, locator},
-    error::{SqlError, SqlResult},
     memory,
     query::{engine, scan::RegionTable},
-    types::{ColumnType, PgType},
 };
 
 impl Binder<'_> {

@@ -10,6 +10,14 @@ use arrow::{
     datatypes::{DataType, FieldRef, Float32Type, Float64Type, Int32Type, Int64Type},
     row::{RowConverter, SortField},
 };
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{
+        ColumnType, Datum, PgType,
+        arrow::{ColumnBuilder, datum_at},
+        values,
+    },
+};
 use datafusion::{
     common::{Result, ScalarValue},
     logical_expr::{
@@ -24,14 +32,8 @@ use crate::{
         TableCodec,
         locator::{self, Locator},
     },
-    error::{SqlError, SqlResult},
     memory,
     query::failure::external,
-    types::{
-        ColumnType, Datum, PgType,
-        arrow::{ColumnBuilder, datum_at},
-        values,
-    },
 };
 
 /// What a function does.

@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
 use datafusion::{
     functions_aggregate::{average::avg_udaf, count::count_udaf, expr_fn, first_last::first_value, sum::sum_udaf},
     logical_expr::{AggregateUDF, Expr as Df, LogicalPlanBuilder, cast, expr::AggregateFunction, lit},
@@ -17,10 +21,6 @@ use super::{
     function::{self, Work},
     held::{Held, data_type, fixed, form_of},
     planned,
-};
-use crate::{
-    error::SqlResult,
-    types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
 
 /// `pg_proc.oid` of `numeric_div`.

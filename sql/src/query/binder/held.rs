@@ -1,24 +1,19 @@
 //! How the values of an expression stand in a column.
 //!
-//! The form is a [`ColumnType`], of which [`crate::types::arrow`] says the Arrow type. It is the expression's own type, but for one: a numeric
+//! The form is a [`ColumnType`], of which [`catalog::types::arrow`] says the Arrow type. It is the expression's own type, but for one: a numeric
 //! whose digits behind the point are the same in all rows is held as `numeric(p, s)`, a fixed-point column.
 
 use arrow::datatypes::{DataType, FieldRef};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, PgType, arrow as mapping, arrow::ColumnBuilder, numeric::MAX_PRECISION, values},
+};
 use datafusion::{common::ScalarValue, logical_expr::Expr as Df};
 use pg::Value;
 
 use super::{
     function::{self, Work},
     planned, refused,
-};
-use crate::{
-    error::SqlResult,
-    types::{
-        ColumnType, Datum, PgType,
-        arrow::{self as mapping, ColumnBuilder},
-        numeric::MAX_PRECISION,
-        values,
-    },
 };
 
 /// An expression and the form of its values.

@@ -1,11 +1,11 @@
 //! SELECT … FOR UPDATE and its kin: behind the client's columns stand the keys of the rows that are to be locked, and LIMIT is counted where
 //! they are (`dml::select_for`): a row that is skipped does not count.
 
+use catalog::{Table, error::SqlResult};
 use kv::{OnLocked, RowLockMode};
 use pg::{Strength, tree::Query};
 
 use super::{Binder, held::Held, refused};
-use crate::{catalog::Table, error::SqlResult};
 
 /// The rows that a query locks.
 #[derive(Clone, Debug)]

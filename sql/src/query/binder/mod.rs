@@ -48,6 +48,11 @@ pub use write::{New, in_order, write};
 
 use std::{collections::HashMap, sync::Arc};
 
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::ColumnType,
+};
 use datafusion::{
     common::{Column, DataFusionError, tree_node::TreeNode},
     logical_expr::{Expr as Df, LogicalPlan, LogicalPlanBuilder, SortExpr},
@@ -69,14 +74,7 @@ use super::{
     run::{self, Run, Slot},
     scan::exec::Source,
 };
-use crate::{
-    Reader,
-    catalog::{CatalogSnapshot, Table},
-    error::{SqlError, SqlResult, SqlState},
-    session::Backend,
-    statistics::Known,
-    types::ColumnType,
-};
+use crate::{Reader, session::Backend, statistics::Known};
 
 /// What the parts of one run of a statement are bound with.
 #[derive(Clone, Copy)]

@@ -7,6 +7,7 @@ use std::{
 
 use arrow::{array::Int64Array, datatypes::DataType};
 use async_trait::async_trait;
+use catalog::{Sequence, error::SqlError};
 use datafusion::{
     common::{DataFusionError, Result},
     logical_expr::{
@@ -15,11 +16,7 @@ use datafusion::{
     },
 };
 
-use crate::{
-    catalog::Sequence,
-    error::SqlError,
-    query::{failure::external, run::Slot},
-};
+use crate::query::{failure::external, run::Slot};
 
 #[derive(Debug)]
 struct NextValue {

@@ -23,6 +23,10 @@ use arrow::{
     datatypes::{Schema, SchemaRef},
 };
 use async_trait::async_trait;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::ColumnType,
+};
 use datafusion::{
     catalog::Session,
     common::{DFSchema, DFSchemaRef, Result, tree_node::TreeNodeRecursion},
@@ -54,13 +58,7 @@ use super::{
     held::{Held, field, form_of},
     planned, refused,
 };
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    memory,
-    query::failure::external,
-    row_engine::MAX_BYTES,
-    types::ColumnType,
-};
+use crate::{memory, query::failure::external, row_engine::MAX_BYTES};
 
 impl Binder<'_> {
     /// Every clause behind WHERE may be one of DataFusion's.

@@ -1,5 +1,6 @@
 //! UNION, INTERSECT and EXCEPT; DISTINCT.
 
+use catalog::error::SqlResult;
 use datafusion::{
     functions_aggregate::{
         expr_fn::{max, min},
@@ -15,7 +16,6 @@ use super::{
     held::{Held, form_of, unified},
     planned, refused,
 };
-use crate::error::SqlResult;
 
 impl Binder<'_> {
     /// The rows of a set operation, which the targets read as the columns of the leftmost query.
@@ -53,7 +53,7 @@ impl Binder<'_> {
             rights.extend(pair.next());
         }
         // One more column says which side a row is from.
-        let from = |side: bool| Held { expr: lit(side), form: crate::types::PgType::Bool.plain() };
+        let from = |side: bool| Held { expr: lit(side), form: catalog::types::PgType::Bool.plain() };
         let names: Vec<String> = lefts.iter().map(|held| self.name_for(&held.expr)).collect();
         let names = [names, vec![self.name("side")]].concat();
         let forms: Vec<_> = lefts.iter().map(|held| held.form).collect();
@@ -119,7 +119,7 @@ impl Binder<'_> {
 }
 
 /// The form of a column of a type that may be held as a fixed numeric.
-fn own(held: &Held, oid: u32) -> SqlResult<crate::types::ColumnType> {
+fn own(held: &Held, oid: u32) -> SqlResult<catalog::types::ColumnType> {
     let plain = form_of(oid)?;
     Ok(if held.form.pg_type == plain.pg_type { held.form } else { plain })
 }

@@ -3,6 +3,7 @@
 //! Where only TRUE counts, IN and ANY ask whether there is a row for which the test holds: DataFusion makes a join of that. Elsewhere the
 //! tests of all rows are counted, because an unknown one among them makes the answer unknown.
 
+use catalog::{error::SqlResult, types::PgType};
 use datafusion::{
     common::Spans,
     functions_aggregate::expr_fn::{bool_and, bool_or, count},
@@ -15,7 +16,6 @@ use datafusion::{
 use pg::tree::{Expr, ExprKind, SubLink, SubLinkKind};
 
 use super::{Binder, Bound, column, compare, expr::unknown, group::group_key, held::Held, planned, refused};
-use crate::{error::SqlResult, types::PgType};
 
 fn subquery(plan: LogicalPlan) -> Subquery {
     let outer_ref_columns = plan.all_out_ref_exprs();

@@ -1,5 +1,9 @@
 //! Window functions.
 
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
 use datafusion::{
     common::ScalarValue,
     functions_aggregate::{
@@ -28,10 +32,6 @@ use super::{
     Binder, column,
     held::{Held, data_type, fixed, form_of},
     planned,
-};
-use crate::{
-    error::SqlResult,
-    types::{ColumnType, PgType, numeric::MAX_PRECISION},
 };
 
 impl Binder<'_> {

@@ -6,13 +6,10 @@
 //! | UPDATE | the old row: all columns, the row id too; then new values |
 //! | DELETE | the old row: all columns, the row id too; then what RETURNING reads besides |
 
+use catalog::{ColumnDescriptor, Table, error::SqlResult};
 use pg::tree::{ExprKind, Query, Var};
 
 use super::{Binder, Bound, Level, Plan, Surroundings, held::Held, planned, refused};
-use crate::{
-    catalog::{ColumnDescriptor, Table},
-    error::SqlResult,
-};
 
 /// Which values stand behind the old row.
 #[derive(Clone, Copy, Debug)]

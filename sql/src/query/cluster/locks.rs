@@ -1,5 +1,14 @@
 //! Row locks as rows: ours, and in PostgreSQL's words.
 
+use catalog::{
+    Table,
+    system::{
+        oids,
+        table::{SystemTable, int2, int4, oid, text, truth},
+    },
+    table_locks::{Modes, record::table_of_queue},
+    types::Datum,
+};
 use proto::{
     StoreId, Timestamp,
     wire::{RowLockMode, RowLockStatus, TableUse},
@@ -9,33 +18,7 @@ use super::{
     rows::{number, pretty, table_at},
     sessions::Owners,
 };
-use crate::{
-    advisory::Name,
-    catalog::Table,
-    query::catalog::{
-        oids,
-        table::{ColumnSpec, SystemTable, int2, int4, oid, text, truth},
-    },
-    table_locks::{Modes, record::table_of_queue},
-    types::{
-        Datum,
-        PgType::{Bool, Int4, Int8, Text},
-    },
-};
-
-/// Of `flaredb.locks`.
-pub(super) const COLUMNS: &[ColumnSpec] = &[
-    ("transaction", Text),
-    ("pid", Int4),
-    ("store_id", Int8),
-    ("table_schema", Text),
-    ("table_name", Text),
-    ("row", Text),
-    ("mode", Text),
-    ("granted", Bool),
-    ("waits_for", Text),
-    ("statement", Text),
-];
+use crate::advisory::Name;
 
 fn mode(lock: &RowLockStatus) -> &'static str {
     match lock.mode() {

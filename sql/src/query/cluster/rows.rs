@@ -2,6 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use catalog::{
+    CatalogSnapshot, Table,
+    error::SqlError,
+    system::{
+        PG_CATALOG,
+        table::{SystemTable, text, truth},
+    },
+    types::Datum,
+};
 use proto::{
     KeyRange, keyspace,
     wire::{OperatorState, PeerRole, RegionStatus, StoreState},
@@ -11,18 +20,7 @@ use super::{
     View, locks,
     sessions::{self, Owners},
 };
-use crate::{
-    catalog::{CatalogSnapshot, Table},
-    error::SqlError,
-    query::{
-        catalog::{
-            PG_CATALOG,
-            table::{SystemTable, text, truth},
-        },
-        explain::{index_of, shown_border},
-    },
-    types::Datum,
-};
+use crate::query::explain::{index_of, shown_border};
 
 /// Regions of one request to PD.
 const PAGE: u32 = 1_000;

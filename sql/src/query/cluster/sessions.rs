@@ -5,38 +5,21 @@ use std::{
     net::SocketAddr,
 };
 
+use catalog::{
+    CatalogSnapshot,
+    role::READ_ALL_STATS,
+    system::{
+        oids,
+        table::{SystemTable, int4, text},
+    },
+    types::Datum,
+};
 use proto::{
     StoreId, Timestamp,
     wire::{Progress, RowLockStatus, SessionState, SessionStatus},
 };
 
 use super::{View, rows::number};
-use crate::{
-    catalog::{CatalogSnapshot, role::READ_ALL_STATS},
-    query::catalog::{
-        oids,
-        table::{ColumnSpec, SystemTable, int4, text},
-    },
-    types::{
-        Datum,
-        PgType::{Int4, Int8, Text, TimestampTz},
-    },
-};
-
-/// Of `flaredb.transactions`.
-pub(super) const TRANSACTIONS: &[ColumnSpec] = &[
-    ("transaction", Text),
-    ("store_id", Int8),
-    ("pid", Int4),
-    ("user_name", Text),
-    ("application_name", Text),
-    ("isolation", Text),
-    ("state", Text),
-    ("started", TimestampTz),
-    ("locks_held", Int8),
-    ("locks_wanted", Int8),
-    ("statement", Text),
-];
 
 /// Who has which transaction open, by its start timestamp.
 pub(super) struct Owners(BTreeMap<u64, u32>);

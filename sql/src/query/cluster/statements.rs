@@ -1,27 +1,14 @@
 //! `flaredb.statements`.
 
+use catalog::{
+    CatalogSnapshot,
+    role::READ_ALL_STATS,
+    system::table::{SystemTable, int8, oid, text},
+    types::Datum,
+};
 use proto::wire::StatementStatus;
 
 use super::rows::number;
-use crate::{
-    catalog::{CatalogSnapshot, role::READ_ALL_STATS},
-    query::catalog::table::{ColumnSpec, SystemTable, int8, oid, text},
-    types::{Datum, PgType},
-};
-
-pub(super) const COLUMNS: &[ColumnSpec] = &[
-    ("role_oid", PgType::Oid),
-    ("database_oid", PgType::Oid),
-    ("query_id", PgType::Int8),
-    ("query", PgType::Text),
-    ("calls", PgType::Int8),
-    ("rows", PgType::Int8),
-    ("total_ms", PgType::Float8),
-    ("min_ms", PgType::Float8),
-    ("max_ms", PgType::Float8),
-    ("mean_ms", PgType::Float8),
-    ("stddev_ms", PgType::Float8),
-];
 
 /// Without `pg_read_all_stats` a user sees only the figures of other roles' statements.
 pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {

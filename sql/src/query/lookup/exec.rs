@@ -6,6 +6,7 @@ use arrow::{
     array::{ArrayRef, RecordBatch},
     datatypes::SchemaRef,
 };
+use catalog::error::{SqlError, SqlState};
 use datafusion::{
     common::{Result, ScalarValue, tree_node::TreeNodeRecursion},
     execution::{SendableRecordBatchStream, TaskContext},
@@ -19,10 +20,7 @@ use datafusion::{
 };
 use futures::{StreamExt, stream};
 
-use crate::{
-    error::{SqlError, SqlState},
-    query::{failure::external, plan::reset, run::Slot},
-};
+use crate::query::{failure::external, plan::reset, run::Slot};
 
 /// Values of one subquery that are remembered in one run: some ten thousand bytes for most types.
 pub const MAX_REMEMBERED: usize = 1024;

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use catalog::error::SqlError;
 use datafusion::{
     common::{
         Column, DFSchema, Result,
@@ -22,10 +23,7 @@ use datafusion::{
 };
 
 use super::predicates::{self, Question};
-use crate::{
-    error::SqlError,
-    query::{failure::external, lookup::Lookup, run, types},
-};
+use crate::query::{failure::external, lookup::Lookup, run, types};
 
 /// Numbers the outer columns and the subqueries of one statement.
 #[derive(Debug, Default)]

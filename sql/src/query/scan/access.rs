@@ -13,11 +13,11 @@
 //! Without statistics a range of an index that is open on one side may well be most of the table, whose rows would then be
 //! fetched one by one, so such a range reads the table.
 
+use catalog::TableDescriptor;
 use datafusion::logical_expr::Expr;
 
 use super::bounds::{self, KeyBounds};
 use crate::{
-    catalog::TableDescriptor,
     codec::{IndexCodec, KeyForm},
     query::estimate,
     statistics::{LEAST_ROWS, TableStatistics},

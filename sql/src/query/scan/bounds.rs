@@ -16,6 +16,11 @@ use arrow::{
     datatypes::{DataType, Schema},
 };
 use bytes::{Bytes, BytesMut};
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult},
+    types::{Datum, PgType, arrow as mapping},
+};
 use datafusion::{
     catalog::Session,
     common::{
@@ -29,11 +34,8 @@ use proto::KeyRange;
 
 use super::access::Chosen;
 use crate::{
-    catalog::TableDescriptor,
     codec::{KeyForm, key::KeyColumn},
-    error::{SqlError, SqlResult},
     query::{failure::external, run::HoleFunction},
-    types::{Datum, PgType, arrow as mapping},
 };
 
 /// Most points or ranges that IN lists may multiply to; beyond, the last list bounds nothing.

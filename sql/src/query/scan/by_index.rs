@@ -4,17 +4,14 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult, SqlState};
 use datafusion::common::Result;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use kv::{ScanOptions, Txn};
 use proto::KeyRange;
 
 use super::{bounds::Spans, rows::RowShape};
-use crate::{
-    codec::IndexCodec,
-    error::{SqlError, SqlResult, SqlState},
-    query::failure::external,
-};
+use crate::{codec::IndexCodec, query::failure::external};
 
 /// Rows fetched in one request; a batch comes of each.
 pub const ROWS_AT_ONCE: usize = 512;

@@ -10,6 +10,7 @@ use std::{
 
 use arrow::{array::RecordBatch, compute::SortOptions, datatypes::SchemaRef};
 use bytes::Bytes;
+use catalog::{Table, descriptor::IndexDescriptor, error::SqlError, system::oids, types::PgType};
 use dashmap::DashMap;
 use datafusion::{
     catalog::Session,
@@ -36,14 +37,10 @@ use super::{
 };
 use crate::{
     Reader,
-    catalog::{Table, descriptor::IndexDescriptor},
     codec::IndexCodec,
     counters::Counter,
-    error::SqlError,
-    query::catalog::oids,
     query::{engine, failure::external, run::Slot},
     session::Backend,
-    types::PgType,
 };
 
 /// Points fetched in one request; a batch of rows comes of each.

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
+use catalog::{Table, TableDescriptor, types::arrow as mapping};
 use datafusion::{
     catalog::{Session, TableProvider},
     common::{Constraint, Constraints, Result},
@@ -33,11 +34,7 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 
-use crate::{
-    catalog::{Table, TableDescriptor},
-    statistics::TableStatistics,
-    types::arrow as mapping,
-};
+use crate::statistics::TableStatistics;
 
 /// A table of the cluster.
 #[derive(Debug)]

@@ -7,14 +7,14 @@ use arrow::{
     datatypes::SchemaRef,
 };
 use bytes::Bytes;
-
-use super::schema_of;
-use crate::{
-    catalog::TableDescriptor,
-    codec::TableCodec,
+use catalog::{
+    TableDescriptor,
     error::{SqlError, SqlResult},
     types::{ColumnType, Datum, arrow::ColumnBuilder},
 };
+
+use super::schema_of;
+use crate::codec::TableCodec;
 
 /// Which columns of which rows: made once for a scan.
 #[derive(Debug)]

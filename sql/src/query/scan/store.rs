@@ -12,16 +12,16 @@ use arrow::{
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
 use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    types::{ColumnType, PgType},
+};
 use kv::{ScanChunk, ScanSink, StoreScan};
 use lru::LruCache;
 use parking_lot::Mutex;
 use prost::Message;
 
 use super::rows::{RowBuilder, RowShape};
-use crate::{
-    catalog::{ColumnDescriptor, TableDescriptor},
-    types::{ColumnType, PgType},
-};
 
 /// The format of [`ScanSpec`]; a store refuses a newer one.
 const SPEC_VERSION: u32 = 1;
@@ -206,7 +206,8 @@ impl ScanSink for Sink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{catalog::TableDescriptor, codec::TableCodec, types::Datum};
+    use crate::codec::TableCodec;
+    use catalog::{TableDescriptor, types::Datum};
 
     fn table() -> TableDescriptor {
         let column = |id: u32, name: &str, pg_type: PgType| ColumnDescriptor {

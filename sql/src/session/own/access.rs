@@ -2,6 +2,15 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable, roles},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    role::POSTGRES_OID,
+    system::functions,
+    types::Datum,
+};
 use futures::future::BoxFuture;
 use pg::{
     RoleName, Shown,
@@ -11,14 +20,8 @@ use pg::{
 
 use super::{OwnStatement, shared};
 use crate::{
-    access::{Class, Securable},
-    catalog::{CatalogSnapshot, role::POSTGRES_OID},
-    ddl::{Pending, grant, owner, policy, role},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
-    query::catalog::functions,
+    ddl::{Pending, grant, owner, policy},
     session::{Session, command::SchemaStatement, portal::Running, settings::SEARCH_PATH},
-    types::Datum,
 };
 
 /// Each of these statements has one of these words.
@@ -63,7 +66,7 @@ impl Session {
         change: &AccessChange,
     ) -> SqlResult<&'static str> {
         let (catalog, facts) = (Arc::clone(&pending.catalog), self.facts());
-        let oid = |name: &RoleName| role::resolve(&catalog, name);
+        let oid = |name: &RoleName| roles::resolve(&catalog, name);
         Ok(match change {
             AccessChange::Acl(change, objects) => {
                 self.notices.extend(grant::run(pending, change, objects, &facts)?);
@@ -116,7 +119,7 @@ impl Session {
         let before = self.snapshot();
         let mut owned = Vec::new();
         for name in roles {
-            owned.extend(owner::owned_by(&before, role::resolve(&before, name)?, "drop")?);
+            owned.extend(owner::owned_by(&before, roles::resolve(&before, name)?, "drop")?);
         }
         owned.retain(|object| object.class != Class::Database);
         owned.sort_by_key(|object| object.class);
@@ -146,7 +149,7 @@ impl Session {
         elements: &[String],
     ) -> SqlResult<()> {
         let before = self.snapshot();
-        let role = role::resolve(&before, owner)?;
+        let role = roles::resolve(&before, owner)?;
         let name = name.map_or_else(|| before.roles().name_of(role), str::to_owned);
         let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
         self.schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
@@ -198,7 +201,7 @@ fn check_restricted(
     object: &Securable,
     owned: &[Securable],
 ) -> SqlResult<()> {
-    let is_same = |old: &crate::catalog::Table| {
+    let is_same = |old: &catalog::Table| {
         after.by_id(old.id).is_some_and(|new| {
             (&old.columns, &old.checks, &old.foreign_keys, &old.special_indexes)
                 == (&new.columns, &new.checks, &new.foreign_keys, &new.special_indexes)

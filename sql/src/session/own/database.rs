@@ -2,15 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::{
+    access::{Securable, denied},
+    error::{SqlError, SqlResult, SqlState},
+};
 use futures::future::BoxFuture;
 use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
 use super::OwnStatement;
 use crate::{
-    access::{Securable, denied},
     ddl::{authorize, database, template},
-    error::{SqlError, SqlResult, SqlState},
     session::{Session, command::SchemaStatement, portal::Running},
 };
 
@@ -73,7 +75,7 @@ impl Session {
             self.leave_database(&template.name, false).await.map_err(in_use)?;
         }
         let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
-        let (all, new) = (self.catalog.current(), database::resolve(&self.snapshot(), name)?);
+        let (all, new) = (self.catalog.current(), self.snapshot().database(name)?);
         if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
             guard.run(Box::pin(template::copy((&gateway, &backend), pending, &all, (&template, &new)))).await?;
         }
@@ -82,7 +84,7 @@ impl Session {
 
     /// Waits until no other session uses a database; `force` ends them. 55006.
     async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
-        let Ok(database) = database::resolve(&self.snapshot(), name) else { return Ok(()) };
+        let Ok(database) = self.snapshot().database(name) else { return Ok(()) };
         let (client, clock) = (self.gateway.client().clone(), self.gateway.config().clock.clone());
         let (own, deadline) = (self.backend.pid, clock.now() + PATIENCE);
         loop {

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    CatalogSnapshot, Table,
+    access::{Class, Securable},
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
 use futures::future::BoxFuture;
 use pg::maintenance::{Kept, Maintenance, RelationName};
 
 use super::{OwnStatement, shared};
-use crate::{
-    access::{Class, Securable},
-    catalog::{CatalogSnapshot, Table},
-    error::{Severity, SqlError, SqlResult, SqlState},
-    session::{Session, TransactionStatus, portal::Running},
-};
+use crate::session::{Session, TransactionStatus, portal::Running};
 
 const PG_CATALOG: &str = "pg_catalog";
 

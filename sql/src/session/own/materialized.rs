@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{ObjectName, Statement};
+use catalog::{
+    access::Securable,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    system::{functions, oids},
+    types::Datum,
+};
 use futures::future::BoxFuture;
 use pg::Shown;
+use sqlparser::ast::{ObjectName, Statement};
 
 use super::OwnStatement;
 use crate::{
-    access::Securable,
     ddl::materialized::{self, Change},
-    error::{SqlError, SqlResult, SqlState},
-    name::quoted,
-    query::catalog::{functions, oids},
     session::{Session, command::SchemaStatement, create_as::Made, portal::Running},
     statement::{CreateAs, MaterializedStatement},
-    types::Datum,
 };
 
 impl OwnStatement for MaterializedStatement {
@@ -92,7 +94,7 @@ impl Session {
                 return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
             }
         }
-        let query = materialized::query_of(&snapshot, table.id);
+        let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
         // With all names in full, whatever the session searches.
         let everywhere = Arc::new(snapshot.seen_from(snapshot.searched().nowhere()));

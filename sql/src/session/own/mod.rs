@@ -8,6 +8,7 @@ mod two_phase;
 
 use std::{fmt, sync::Arc};
 
+use catalog::error::{SqlError, SqlResult};
 use futures::future::BoxFuture;
 use pg::{
     TableChange::{Hint, Move},
@@ -17,12 +18,9 @@ use pg::{
 };
 
 use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
-use crate::{
-    error::{SqlError, SqlResult},
-    statement::{
-        self, Command, ConstraintsStatement, SplitStatement, borders, constraints, parse::check_size, parse_one,
-        split::skip_blank,
-    },
+use crate::statement::{
+    self, Command, ConstraintsStatement, SplitStatement, borders, constraints, parse::check_size, parse_one,
+    split::skip_blank,
 };
 
 /// What such a statement does.

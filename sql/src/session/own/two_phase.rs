@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
+use catalog::error::{SqlError, SqlResult};
 use futures::future::BoxFuture;
 
 use super::{OwnStatement, shared};
-use crate::{
-    error::{SqlError, SqlResult},
-    session::{Session, portal::Running},
-};
+use crate::session::{Session, portal::Running};
 
 /// As in PostgreSQL, a PREPARE TRANSACTION that fails ends the transaction.
 #[derive(Debug)]

@@ -1,0 +1,112 @@
+//! The catalog's answers to the crate `pg`.
+
+use std::collections::BTreeSet;
+
+use pg::{
+    authority::{Authority, Policy, RelationUse, RoleNames},
+    oids::id_of,
+};
+
+use super::{Securable, denied};
+use crate::{
+    CatalogSnapshot,
+    acl::{self, PUBLIC, Privileges},
+    error::outside,
+    protection,
+    role::READ_ALL_STATS,
+};
+
+impl CatalogSnapshot {
+    /// The role whose privileges count for what is read through a view.
+    fn reader(&self, through: Option<u32>) -> u32 {
+        through.map_or(self.user(), |view| self.securable(view).map_or(PUBLIC, |view| self.protection(&view).owner))
+    }
+
+    /// Privileges on columns stand in for those that `role` lacks on the whole relation.
+    fn has_columns(&self, role: u32, relation: &Securable, used: &RelationUse<'_>, lacking: Privileges) -> bool {
+        if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
+            return false;
+        }
+        let columns = self.columns_of(relation);
+        let covers = |(privilege, wanted): (Privileges, &BTreeSet<i16>)| {
+            let has =
+                |(number, _): &(u32, String)| self.held_on_column(role, relation, *number).privileges & privilege != 0;
+            let has_place = |place: &i16| match usize::try_from(*place) {
+                Ok(0) => columns.iter().all(has),
+                Ok(place) => columns.get(place - 1).is_some_and(has),
+                Err(_) => false,
+            };
+            lacking & privilege == 0 || (columns.iter().any(has) && wanted.iter().all(has_place))
+        };
+        [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)]
+            .into_iter()
+            .all(covers)
+    }
+}
+
+impl Authority for CatalogSnapshot {
+    fn user_name(&self) -> String {
+        self.roles().name_of(self.user())
+    }
+
+    fn session_user_name(&self) -> String {
+        self.roles().name_of(self.searched().actor.session_user)
+    }
+
+    fn schemas(&self) -> Vec<String> {
+        self.searched().schemas().map(str::to_owned).collect()
+    }
+
+    fn role_names(&self) -> RoleNames {
+        self.names_of_roles().clone()
+    }
+
+    fn check_relation(&self, used: &RelationUse<'_>) -> pg::Result<()> {
+        let role = self.reader(used.through);
+        // The views of the schema `flaredb` show keys and statements of all databases.
+        if self.roles().is_superuser(role) || (used.relation == 0 && self.acts_as(role, READ_ALL_STATS)) {
+            return Ok(());
+        }
+        let Some(relation) = self.securable(used.relation) else {
+            let error = denied(format!("permission denied for view {}", used.name));
+            let hint = "Members of pg_monitor may read the views of the schema flaredb.";
+            return Err(outside(if used.relation == 0 { error.with_hint(hint) } else { error }));
+        };
+        match used.required & !self.held(role, &relation).privileges {
+            0 => Ok(()),
+            lacking if self.has_columns(role, &relation, used, lacking) => Ok(()),
+            _ => Err(outside(relation.refusal())),
+        }
+    }
+
+    fn check_schema_of(&self, oid: u32) -> pg::Result<()> {
+        if self.is_superuser() {
+            return Ok(());
+        }
+        self.securable(oid).map_or(Ok(()), |object| self.check_schema_usage(&object).map_err(outside))
+    }
+
+    fn check_execute(&self, function: u32) -> pg::Result<()> {
+        if self.is_superuser() {
+            return Ok(());
+        }
+        // The constructors of a range belong to the type, and the function of a DO block belongs to no object.
+        let known = self.securable(function).filter(|known| super::all_privileges(known.class) == acl::EXECUTE);
+        known.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
+    }
+
+    fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {
+        let Some(table) = id_of(table).and_then(|id| self.by_id(id)).filter(|table| table.row_security) else {
+            return Ok(None);
+        };
+        let policy = |protection::Policy { name, command, permissive, using, check, .. }| Policy {
+            name,
+            command: command as u8,
+            permissive,
+            using,
+            check,
+        };
+        let policies = self.policies_for(table, self.reader(through)).map_err(outside)?;
+        Ok(policies.map(|policies| policies.into_iter().map(policy).collect()))
+    }
+}

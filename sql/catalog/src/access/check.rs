@@ -1,0 +1,223 @@
+//! The checks of privileges and of ownership. Every refusal is 42501, in PostgreSQL's words.
+
+use super::{Class, Securable, all_privileges, default_acl};
+use crate::{
+    CatalogSnapshot, SequenceDescriptor, TableDescriptor,
+    acl::{self, Held, PUBLIC, Privileges},
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    protection::{Policy, SHARED},
+    role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA},
+    system::oids,
+};
+
+/// 42501.
+pub fn denied(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}
+
+/// A use of a sequence.
+#[derive(Clone, Copy, Debug)]
+pub enum SequenceUse<'a> {
+    /// `nextval`, in a statement that writes the tables with these ids. Their identity columns need no privilege.
+    Next(&'a [u32]),
+    /// `currval`.
+    Current,
+    /// `setval`.
+    Set,
+}
+
+impl Securable {
+    /// The error for a missing privilege on the object.
+    pub fn refusal(&self) -> SqlError {
+        denied(format!("permission denied for {} {}", self.class.noun(), self.name))
+    }
+}
+
+impl CatalogSnapshot {
+    /// The oid of the current user.
+    pub fn user(&self) -> u32 {
+        self.searched().actor.user
+    }
+
+    /// The current user is a superuser.
+    pub fn is_superuser(&self) -> bool {
+        self.roles().is_superuser(self.user())
+    }
+
+    /// `role` and the roles that it is a member of, at any depth. `inheriting`: only those whose privileges it has without SET ROLE.
+    pub fn roles_of(&self, role: u32, inheriting: bool) -> Vec<u32> {
+        let database = self.protections().get(&(SHARED, oids::database(self.searched().database)));
+        let owner = database.map_or(POSTGRES_OID, |database| database.owner);
+        let mut found = self.roles().reached(role, inheriting);
+        if found.contains(&owner) && (!inheriting || self.roles().inherits(owner)) {
+            found.push(DATABASE_OWNER);
+        }
+        found
+    }
+
+    /// `member` has the privileges of `role`.
+    pub fn acts_as(&self, member: u32, role: u32) -> bool {
+        member == role || self.roles().is_superuser(member) || self.roles_of(member, true).contains(&role)
+    }
+
+    /// `member` may say SET ROLE to `role`.
+    pub fn is_member(&self, member: u32, role: u32) -> bool {
+        self.roles().is_superuser(member) || self.roles_of(member, false).contains(&role)
+    }
+
+    /// The current user must be a member of `role`.
+    pub fn check_member(&self, role: u32) -> SqlResult<()> {
+        match self.is_member(self.user(), role) {
+            true => Ok(()),
+            false => Err(denied(format!("must be member of role \"{}\"", self.roles().name_of(role)))),
+        }
+    }
+
+    /// What a role, or PUBLIC, holds on an object as a whole.
+    pub fn held(&self, role: u32, object: &Securable) -> Held {
+        let all = all_privileges(object.class);
+        if self.roles().is_superuser(role) {
+            return Held { privileges: all, options: all };
+        }
+        if object.class == Class::Schema && object.name.starts_with(TEMPORARY) {
+            let is_own = *object.name == *self.searched().temporary;
+            return Held { privileges: if is_own { all } else { 0 }, options: 0 };
+        }
+        let (roles, protection) = (self.roles_of(role, true), self.protection(object));
+        let mut held = match &protection.acl {
+            Some(acl) => acl.held(&roles, protection.owner),
+            None => default_acl(object.class, protection.owner).held(&roles, protection.owner),
+        };
+        let writes = if object.is_builtin() { 0 } else { acl::INSERT | acl::UPDATE | acl::DELETE };
+        for (predefined, privileges) in [(READ_ALL_DATA, acl::SELECT), (WRITE_ALL_DATA, writes)] {
+            if roles.contains(&predefined) {
+                held.privileges |= if object.class == Class::Schema { acl::USAGE } else { privileges };
+            }
+        }
+        Held { privileges: held.privileges & all, options: held.options & all }
+    }
+
+    /// What a role holds on the column with this `attnum`, by the column's list or by the relation's list.
+    pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> Held {
+        let (whole, protection) = (self.held(role, relation), self.protection(relation));
+        let own = protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
+        let own = own.unwrap_or_default();
+        Held { privileges: whole.privileges | own.privileges, options: whole.options | own.options }
+    }
+
+    /// The current user must have one of these privileges.
+    pub fn check(&self, object: &Securable, any: Privileges) -> SqlResult<()> {
+        if self.held(self.user(), object).privileges & any != 0 { Ok(()) } else { Err(object.refusal()) }
+    }
+
+    /// The current user must have a privilege on the columns at these positions, and USAGE on the table's schema.
+    pub fn check_columns(&self, table: &TableDescriptor, positions: &[usize], privilege: Privileges) -> SqlResult<()> {
+        let object = Securable::table(table);
+        self.check_schema_usage(&object)?;
+        let has =
+            |at: &usize| self.held_on_column(self.user(), &object, table.columns[*at].id).privileges & privilege != 0;
+        if !positions.is_empty() && positions.iter().all(has) { Ok(()) } else { self.check(&object, privilege) }
+    }
+
+    /// The current user must have USAGE on the object's schema.
+    pub fn check_schema_usage(&self, object: &Securable) -> SqlResult<()> {
+        object.schema.iter().try_for_each(|schema| self.check(&self.securable_schema(schema)?, acl::USAGE))
+    }
+
+    /// The current user must own the object, or have the privileges of its owner.
+    pub fn check_owner(&self, object: &Securable) -> SqlResult<()> {
+        self.check_schema_usage(object)?;
+        match self.acts_as(self.user(), self.protection(object).owner) {
+            true => Ok(()),
+            false => Err(denied(format!("must be owner of {} {}", object.class.noun(), object.name))),
+        }
+    }
+
+    /// The current user must own the object or its schema.
+    pub fn check_drop(&self, object: &Securable) -> SqlResult<()> {
+        let schema = object.schema.as_ref().and_then(|schema| self.securable_schema(schema).ok());
+        if schema.is_some_and(|schema| self.check_owner(&schema).is_ok()) { Ok(()) } else { self.check_owner(object) }
+    }
+
+    /// The current user must be allowed to use a sequence in this way.
+    pub fn check_sequence(&self, sequence: &SequenceDescriptor, used: SequenceUse<'_>) -> SqlResult<()> {
+        let is_identity = |table: u32| {
+            let mut columns = self.by_id(table).into_iter().flat_map(|table| &table.columns);
+            columns.any(|column| column.sequence == Some(sequence.id) && column.identity.is_some())
+        };
+        let any = match used {
+            _ if self.is_superuser() => return Ok(()),
+            SequenceUse::Next(tables) if tables.iter().copied().any(is_identity) => return Ok(()),
+            SequenceUse::Next(_) => acl::USAGE | acl::UPDATE,
+            SequenceUse::Current => acl::USAGE | acl::SELECT,
+            SequenceUse::Set => acl::UPDATE,
+        };
+        self.check(&Securable::sequence(sequence), any)
+    }
+
+    /// A table's policies bind this role.
+    pub fn has_row_security(&self, table: &TableDescriptor, role: u32) -> bool {
+        if !table.row_security || self.roles().by_oid(role).is_some_and(|role| role.superuser || role.bypass_rls) {
+            return false;
+        }
+        let protection = self.protection(&Securable::table(table));
+        protection.binds_owner || !self.acts_as(role, protection.owner)
+    }
+
+    /// The policies for a role; `None` where row security does not bind the role. 42501 under `row_security = off`.
+    pub fn policies_for(&self, table: &TableDescriptor, role: u32) -> SqlResult<Option<Vec<Policy>>> {
+        if !self.has_row_security(table, role) {
+            return Ok(None);
+        }
+        let (roles, protection) = (self.roles_of(role, true), self.protection(&Securable::table(table)));
+        if !self.searched().actor.row_security {
+            let error =
+                denied(format!("query would be affected by row-level security policy for table \"{}\"", table.name));
+            let hint = "To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY.";
+            return Err(if roles.contains(&protection.owner) { error.with_hint(hint) } else { error });
+        }
+        let binds = |policy: &&Policy| policy.roles.iter().any(|bound| *bound == PUBLIC || roles.contains(bound));
+        Ok(Some(protection.policies.iter().filter(binds).cloned().collect()))
+    }
+
+    /// The current user has all of these privileges on every row and every column of a table.
+    pub fn has_whole(&self, table: &TableDescriptor, privileges: Privileges) -> bool {
+        let object = Securable::table(table);
+        self.held(self.user(), &object).privileges & privileges == privileges
+            && self.check_schema_usage(&object).is_ok()
+            && !self.has_row_security(table, self.user())
+    }
+
+    /// Removes the values from a constraint's error, unless the current user may read the rows that they come from.
+    pub fn redacted(&self, error: SqlError) -> SqlError {
+        let shows_values = error.detail.as_ref().is_some_and(|detail| {
+            ["Key (", "Failing row", "Partition key"].iter().any(|begin| detail.starts_with(begin))
+        });
+        if !shows_values || self.is_superuser() {
+            return error;
+        }
+        let table = error
+            .object
+            .schema
+            .as_ref()
+            .zip(error.object.table.as_ref())
+            .and_then(|(schema, name)| self.table(schema, name));
+        let detail = error.detail.as_deref().unwrap_or_default();
+        // Such an error names the child, and shows the parent's key.
+        let source = match table
+            .and_then(|table| table.foreign_keys.iter().find(|key| Some(&key.name) == error.object.constraint.as_ref()))
+        {
+            Some(key) if error.message.starts_with("update or delete") => self.by_id(key.parent),
+            _ => table,
+        };
+        if source.is_some_and(|table| self.has_whole(table, acl::SELECT)) {
+            return error;
+        }
+        let rest = detail.rsplit_once(") is ").filter(|_| error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION);
+        match rest.map(|(_, rest)| format!("Key is {rest}")) {
+            Some(detail) => error.with_detail(detail),
+            None => error.without_detail(),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Securables: every kind of object that has an owner, behind one type.
+
+use std::sync::Arc;
+
+use pg::{
+    ObjectKind, TableName,
+    oids::{id_of, object_of, table_of},
+};
+
+use super::Class;
+use crate::{
+    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
+    acl::{self, Acl, PUBLIC, Privileges},
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    names,
+    protection::{Protection, ProtectionKey, SHARED},
+    role::{DATABASE_OWNER, POSTGRES_OID},
+    system::{PG_CATALOG, oids},
+};
+
+/// System relations that PUBLIC may not read.
+const PRIVATE_RELATIONS: [&str; 13] = [
+    "pg_authid",
+    "pg_backend_memory_contexts",
+    "pg_config",
+    "pg_file_settings",
+    "pg_hba_file_rules",
+    "pg_ident_file_mappings",
+    "pg_largeobject",
+    "pg_replication_origin_status",
+    "pg_shadow",
+    "pg_shmem_allocations",
+    "pg_statistic",
+    "pg_statistic_ext_data",
+    "pg_user_mapping",
+];
+/// `pg_language`.
+const LANGUAGES: [(u32, &str); 4] = [(12, "internal"), (13, "c"), (14, "sql"), (13_708, "plpgsql")];
+
+/// An object that has an owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Securable {
+    /// The class.
+    pub class: Class,
+    /// The oid. For a user's type, the first oid of its object.
+    pub oid: u32,
+    /// The schema; `None` for a schema, a database, a language and an extension.
+    pub schema: Option<String>,
+    /// The name.
+    pub name: String,
+}
+
+/// The privileges that objects of a class have.
+pub fn all_privileges(class: Class) -> Privileges {
+    match class {
+        Class::Table | Class::View | Class::MaterializedView | Class::Index => {
+            acl::OF_COLUMNS | acl::DELETE | acl::TRUNCATE | acl::TRIGGER
+        }
+        Class::Sequence => acl::SELECT | acl::UPDATE | acl::USAGE,
+        Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => acl::EXECUTE,
+        Class::Type | Class::Domain | Class::Language => acl::USAGE,
+        Class::Schema => acl::USAGE | acl::CREATE,
+        Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
+        Class::Operator | Class::Extension => 0,
+    }
+}
+
+/// The list of an object on which nothing was granted or revoked (manual, table 5.2).
+pub fn default_acl(class: Class, owner: u32) -> Acl {
+    let all = all_privileges(class);
+    let public = if matches!(class, Class::Sequence | Class::Schema) {
+        0
+    } else {
+        acl::EXECUTE | acl::USAGE | acl::TEMPORARY | acl::CONNECT
+    };
+    Acl::of(owner, &[(PUBLIC, all & public), (owner, all)])
+}
+
+impl Securable {
+    fn new(class: Class, oid: u32, schema: Option<&str>, name: &str) -> Self {
+        Securable { class, oid, schema: schema.map(str::to_owned), name: name.to_owned() }
+    }
+
+    /// A table or a materialized view.
+    pub fn table(table: &TableDescriptor) -> Self {
+        let class = if table.family.materialized.is_some() { Class::MaterializedView } else { Class::Table };
+        Securable::new(class, oids::of(table.id), Some(&table.schema), &table.name)
+    }
+
+    /// An index. It shares the protection and the oid of its table.
+    pub fn index(table: &TableDescriptor, name: &str) -> Self {
+        Securable::new(Class::Index, oids::of(table.id), Some(&table.schema), name)
+    }
+
+    /// A sequence.
+    pub fn sequence(sequence: &SequenceDescriptor) -> Self {
+        Securable::new(Class::Sequence, oids::of(sequence.id), Some(&sequence.schema), &sequence.name)
+    }
+
+    /// A database.
+    pub fn database(database: &Database) -> Self {
+        Securable::new(Class::Database, oids::database(database.id), None, &database.name)
+    }
+
+    /// A language. 42704.
+    pub fn language(name: &str) -> SqlResult<Self> {
+        let known = LANGUAGES.iter().find(|(_, known)| *known == name);
+        let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("language \"{name}\" does not exist"));
+        known.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
+    }
+
+    /// `None` for a part of another object, such as a trigger.
+    pub fn object(object: &ObjectDescriptor) -> Option<Self> {
+        let says = |word: &str| {
+            object
+                .statements
+                .iter()
+                .flat_map(|text| text.split_whitespace())
+                .take(4)
+                .any(|said| said.eq_ignore_ascii_case(word))
+        };
+        let class = match object.kind {
+            ObjectKind::View => Class::View,
+            ObjectKind::Type => Class::Type,
+            ObjectKind::Function if says("procedure") => Class::Procedure,
+            ObjectKind::Function if says("aggregate") => Class::Aggregate,
+            ObjectKind::Function => Class::Function,
+            ObjectKind::Operator => Class::Operator,
+            ObjectKind::Schema if !object.is_gone() => Class::Schema,
+            ObjectKind::Database => Class::Database,
+            ObjectKind::Extension => Class::Extension,
+            _ => return None,
+        };
+        let schema = Some(object.schema.as_str())
+            .filter(|_| !matches!(class, Class::Schema | Class::Database | Class::Extension));
+        Some(Securable::new(class, oids::view(object.id), schema, &object.name))
+    }
+
+    fn system_relation(relation: &pg::relations::SystemRelation) -> Self {
+        let class = if relation.is_view { Class::View } else { Class::Table };
+        Securable::new(class, relation.oid, Some(relation.schema), relation.name)
+    }
+
+    /// The object is in every database, or is a database that every cluster has.
+    pub fn is_builtin(&self) -> bool {
+        self.oid < oids::of(0)
+    }
+
+    /// The protection of the object while it has no record.
+    pub fn initial_protection(&self) -> Protection {
+        let owner = if self.oid == oids::PUBLIC_NAMESPACE { DATABASE_OWNER } else { POSTGRES_OID };
+        let own = (owner, all_privileges(self.class));
+        let granted = match self.class {
+            _ if !self.is_builtin() => None,
+            Class::Schema => Some([own, (PUBLIC, acl::USAGE)]),
+            Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
+                Some([own, (PUBLIC, acl::SELECT)])
+            }
+            Class::Function if pg::securables::builtin_function(self.oid).is_some_and(|(_, public)| !public) => {
+                Some([own, (PUBLIC, 0)])
+            }
+            Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), own]),
+            _ => None,
+        };
+        Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() }
+    }
+}
+
+impl CatalogSnapshot {
+    /// The key of an object's record.
+    pub fn protection_key(&self, object: &Securable) -> ProtectionKey {
+        (if object.class == Class::Database { SHARED } else { self.searched().database }, object.oid)
+    }
+
+    /// An object's protection.
+    pub fn protection(&self, object: &Securable) -> Arc<Protection> {
+        let stored = self.protections().get(&self.protection_key(object));
+        stored.cloned().unwrap_or_else(|| Arc::new(object.initial_protection()))
+    }
+
+    /// The objects of this database that have a record, and the databases that have one.
+    pub fn protected(&self) -> Vec<(Securable, Arc<Protection>)> {
+        let object = |(scope, oid): ProtectionKey| match scope {
+            SHARED => self.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid),
+            _ => self.securable(oid).filter(|_| scope == self.searched().database),
+        };
+        self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, Arc::clone(record)))).collect()
+    }
+
+    /// The session's database.
+    pub fn own_database(&self) -> Securable {
+        let id = self.searched().database;
+        let name = self.databases().find(|known| known.id == id).map(|known| known.name);
+        Securable::new(Class::Database, oids::database(id), None, &name.unwrap_or_default())
+    }
+
+    /// The object that an oid means or belongs to. The oids of built-in databases are not found: other objects have the same.
+    pub fn securable(&self, oid: u32) -> Option<Securable> {
+        if let Some(id) = object_of(oid) {
+            return Securable::object(self.object(id)?);
+        }
+        if let Some(id) = table_of(oid) {
+            let index = |table: &Arc<TableDescriptor>| {
+                let plain = table.indexes.iter().map(|index| (index.id, &index.name));
+                let mut all = plain.chain(table.special_indexes.iter().map(|index| (index.id, &index.name)));
+                all.find(|(known, _)| *known == id).map(|(_, name)| Securable::index(table, name))
+            };
+            let table = self.by_id(id).map(|table| Securable::table(table));
+            return table
+                .or_else(|| self.sequence(id).map(|known| Securable::sequence(known)))
+                .or_else(|| self.table_with(oid).and_then(index));
+        }
+        let builtin = |class, name| Securable::new(class, oid, Some(PG_CATALOG), name);
+        let language =
+            LANGUAGES.iter().find(|(known, _)| *known == oid).and_then(|(_, name)| Securable::language(name).ok());
+        language
+            .or_else(|| oids::namespace_name(oid).map(|name| Securable::new(Class::Schema, oid, None, name)))
+            .or_else(|| pg::relations::all().iter().find(|known| known.oid == oid).map(Securable::system_relation))
+            .or_else(|| pg::securables::builtin_function(oid).map(|(name, _)| builtin(Class::Function, name)))
+            .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
+    }
+
+    /// A schema by name. 3F000.
+    pub fn securable_schema(&self, name: &str) -> SqlResult<Securable> {
+        if !self.has_schema(name) && !name.starts_with(TEMPORARY) {
+            oids::namespace(name)?;
+        }
+        Ok(Securable::new(Class::Schema, oids::schema_of(self, name), None, name))
+    }
+
+    /// A relation of any kind by name. 42P01; 42501 without USAGE on its schema.
+    pub fn securable_relation(&self, (schema, name): &TableName) -> SqlResult<Securable> {
+        let inside = |schema: &str| {
+            let system = pg::relations::named(schema, name).map(Securable::system_relation);
+            system
+                .or_else(|| self.resolve(Some(schema), name).ok().map(|table| Securable::table(table)))
+                .or_else(|| self.resolve_sequence(Some(schema), name).ok().map(|known| Securable::sequence(known)))
+                .or_else(|| Securable::object(self.view(Some(schema), name)?))
+                .or_else(|| self.table_of_index(Some(schema), name).map(|table| Securable::index(table, name)))
+        };
+        let found = match schema {
+            Some(schema) => inside(schema).ok_or_else(|| SqlError::undefined_table(&format!("{schema}.{name}")))?,
+            None => [PG_CATALOG]
+                .into_iter()
+                .chain(self.searched().schemas())
+                .find_map(inside)
+                .ok_or_else(|| SqlError::undefined_table(name))?,
+        };
+        self.check_schema_usage(&found)?;
+        Ok(found)
+    }
+
+    /// `attnum` and name of a relation's visible columns.
+    pub fn columns_of(&self, relation: &Securable) -> Vec<(u32, String)> {
+        if let Some(table) = id_of(relation.oid).and_then(|id| self.by_id(id)) {
+            return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();
+        }
+        let names: Vec<String> =
+            match (object_of(relation.oid), pg::relations::all().iter().find(|known| known.oid == relation.oid)) {
+                (Some(view), _) => names::about(view, self)
+                    .iter()
+                    .flat_map(|names| names.columns_of_view(view))
+                    .map(|(name, ..)| name)
+                    .collect(),
+                (None, Some(system)) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
+                (None, None) => ["last_value", "log_cnt", "is_called"].map(str::to_owned).to_vec(),
+            };
+        (1..).zip(names).collect()
+    }
+}

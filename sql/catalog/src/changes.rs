@@ -1,0 +1,127 @@
+//! What a DDL transaction does to the catalog, and whether that still fits the newest catalog. PURE.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use pg::ObjectKind;
+
+use crate::{
+    CatalogSnapshot, Object, Roles, Sequence, Table,
+    error::{SqlError, SqlResult},
+    journal::Record,
+    protection::{ProtectionChange, ProtectionKey},
+    store::duplicate_relation,
+};
+
+/// What a DDL transaction does to the catalog, beside the rows of its tables.
+#[derive(Clone, Debug, Default)]
+pub struct Changes {
+    /// New tables, and tables with a new descriptor.
+    pub put: Vec<Table>,
+    /// Dropped tables.
+    pub dropped: Vec<Table>,
+    /// Storage ids whose rows nobody reads once the change is published.
+    pub garbage: Vec<u32>,
+    /// Storage and index ids of dropped indexes of tables that stay.
+    pub dropped_indexes: Vec<(u32, u32)>,
+    /// New sequences, and sequences with a new descriptor.
+    pub put_sequences: Vec<Sequence>,
+    /// Dropped sequences.
+    pub dropped_sequences: Vec<u32>,
+    /// New objects, and objects with a new descriptor.
+    pub put_objects: Vec<Object>,
+    /// Dropped objects.
+    pub dropped_objects: Vec<u32>,
+    /// All roles, when one of them has changed.
+    pub roles: Option<Arc<Roles>>,
+    /// Changed protections.
+    pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
+    /// Value ids nobody goes on with.
+    pub ended_values: Vec<u32>,
+    /// The ids of the [namesakes](CatalogSnapshot::namesakes) that the statements have seen.
+    pub namesakes: BTreeSet<u32>,
+    /// Versions of the table descriptors and object descriptors that the changes started from, by id.
+    pub expected: BTreeMap<u32, u64>,
+}
+
+fn conflict(what: &str) -> SqlError {
+    SqlError::serialization(format!("Another session changed {what} at the same time."))
+}
+
+impl Changes {
+    /// Nothing.
+    pub fn is_empty(&self) -> bool {
+        self.garbage.is_empty() && self.records().next().is_none()
+    }
+
+    fn dropped_ids(&self) -> impl Iterator<Item = u32> {
+        self.dropped.iter().map(|table| &table.id).chain(&self.dropped_sequences).chain(&self.dropped_objects).copied()
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record> {
+        (self.dropped_ids().map(Record::Dropped))
+            .chain(self.put_objects.iter().cloned().map(Record::Object))
+            .chain(self.put.iter().cloned().map(Record::Table))
+            .chain(self.put_sequences.iter().cloned().map(Record::Sequence))
+            .chain(self.roles.clone().map(Record::Roles))
+            .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
+    }
+
+    /// A catalog with the changes.
+    pub fn applied_to(&self, base: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut catalog = base.clone();
+        self.records().for_each(|record| catalog.apply(record));
+        catalog
+    }
+
+    /// 40001 when another transaction has changed what the changes rest on. 42P07 when a relation's name is taken by now.
+    pub(super) fn check(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
+        self.check_versions(newest)?;
+        let merged = self.applied_to(newest);
+        let tables = self.put.iter().flat_map(|table| table.relation_names().map(|name| (&table.schema, name)));
+        let sequences = self.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name));
+        let is_twice = |(schema, name): &(&String, &String)| merged.relations_named(schema, name).nth(1).is_some();
+        if let Some((_, name)) = tables.chain(sequences).find(is_twice) {
+            return Err(duplicate_relation(name));
+        }
+        let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
+        for object in &self.put_objects {
+            let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
+            if is_hidden || merged.namesakes(object).any(|id| !self.namesakes.contains(&id)) {
+                return Err(conflict(&format!("an object named \"{}\"", object.name)));
+            }
+            if is_view(object) && !object.tables.iter().chain(&object.objects).all(|id| merged.has(*id)) {
+                return Err(conflict(&format!("what \"{}\" is made of", object.name)));
+            }
+        }
+        match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| is_view(user)) {
+            Some(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_versions(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
+        let version =
+            |id: u32| newest.by_id(id).map(|table| table.version).or(newest.object(id).map(|object| object.version));
+        if let Some((id, _)) = self.expected.iter().find(|(id, expected)| version(**id) != Some(**expected)) {
+            let is_table = self.put.iter().chain(&self.dropped).any(|table| table.id == *id);
+            return Err(conflict(if is_table { "the table" } else { "the object" }));
+        }
+        let is_stale =
+            |new: &Sequence| newest.sequence(new.id).map_or(new.published, |stored| stored.version >= new.version);
+        if self.put_sequences.iter().any(is_stale) {
+            return Err(conflict("the sequence"));
+        }
+        // What the transaction has checked was about all roles.
+        if self.roles.as_ref().is_some_and(|roles| roles.version != newest.roles().version + 1) {
+            return Err(conflict("roles"));
+        }
+        // A concurrent GRANT must not undo a REVOKE.
+        if self.protections.iter().any(|(key, change)| newest.protections().get(key) != change.before.as_ref()) {
+            return Err(conflict("the privileges of the object"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! Databases: each has schemas of its own, in one catalog. PURE.
+//!
+//! ```text
+//!   records, all databases     schema "public"  "app"     "4711␀public"      of postgres; of the database with the id 4711
+//!   one database's catalog            "public"  "app"            "public"      ␀: a character that no name has
+//! ```
+
+use std::{borrow::Cow, sync::Arc};
+
+use pg::ObjectKind;
+
+use crate::{
+    CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor,
+    changes::Changes,
+    error::{SqlError, SqlResult, SqlState},
+    journal::Record,
+    snapshot::Searched,
+};
+
+/// The id of `postgres`.
+pub const FIRST: u32 = 0;
+/// Behind the id of a database, before the name of a schema.
+const SEPARATOR: char = '\0';
+
+tokio::task_local! {
+    /// The database of the session that runs.
+    static CURRENT: u32;
+}
+
+/// A database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Database {
+    /// Its identity.
+    pub id: u32,
+    /// Its name.
+    pub name: String,
+    /// `datistemplate`
+    pub is_template: bool,
+    /// `datallowconn`
+    pub connects: bool,
+}
+
+/// Those that every cluster has.
+fn fixed() -> [Database; 3] {
+    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects };
+    [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
+}
+
+impl Database {
+    /// It can be neither dropped nor renamed.
+    pub fn is_fixed(&self) -> bool {
+        fixed().iter().any(|known| known.id == self.id)
+    }
+}
+
+/// Runs something for a session of this database: names of types mean those that it has.
+pub fn within<F: Future>(database: u32, work: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(database, work)
+}
+
+/// The database of the session that runs; the first one outside of sessions.
+pub fn current() -> u32 {
+    CURRENT.try_with(|database| *database).unwrap_or(FIRST)
+}
+
+/// The name of a schema, or of a channel, as records have it.
+pub fn stored(database: u32, schema: &str) -> String {
+    match database == FIRST || schema.contains(SEPARATOR) {
+        true => schema.to_owned(),
+        false => format!("{database}{SEPARATOR}{schema}"),
+    }
+}
+
+/// The reverse; `None` for one of another database.
+pub fn own(database: u32, schema: &str) -> Option<&str> {
+    match schema.split_once(SEPARATOR) {
+        None => (database == FIRST).then_some(schema),
+        Some((id, schema)) => (id.parse() == Ok(database)).then_some(schema),
+    }
+}
+
+fn table(table: &Table, schema: &str) -> Table {
+    match table.schema == schema {
+        true => Arc::clone(table),
+        false => Arc::new(TableDescriptor { schema: schema.to_owned(), ..(**table).clone() }),
+    }
+}
+
+fn sequence(sequence: &Sequence, schema: &str) -> Sequence {
+    match sequence.schema == schema {
+        true => Arc::clone(sequence),
+        false => Arc::new(SequenceDescriptor { schema: schema.to_owned(), ..(**sequence).clone() }),
+    }
+}
+
+fn object(object: &Object, schema: &str) -> Object {
+    match object.schema == schema {
+        true => Arc::clone(object),
+        false => Arc::new(ObjectDescriptor { schema: schema.to_owned(), ..(**object).clone() }),
+    }
+}
+
+impl CatalogSnapshot {
+    /// The database of that name; 3D000.
+    pub fn database(&self, name: &str) -> SqlResult<Database> {
+        let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
+        self.databases().find(|known| known.name == *name).ok_or_else(missing)
+    }
+
+    /// All databases.
+    pub fn databases(&self) -> impl Iterator<Item = Database> {
+        let made = self.of_kind(ObjectKind::Database).map(|object| Database {
+            id: object.id,
+            name: object.name.clone(),
+            is_template: !object.others.is_empty(),
+            connects: true,
+        });
+        fixed().into_iter().chain(made)
+    }
+
+    /// What one database has, of a catalog of all.
+    pub fn of_database(&self, database: u32) -> CatalogSnapshot {
+        let records = (self.objects().cloned().map(Record::Object))
+            .chain(self.tables().cloned().map(Record::Table))
+            .chain(self.sequences().cloned().map(Record::Sequence));
+        let mut empty = CatalogSnapshot::default();
+        empty.search(Searched { database, ..Searched::default() });
+        self.update_of_database(empty, &Vec::from_iter(records))
+    }
+
+    /// Brings one database's catalog to this catalog of all. `records` were written in between.
+    pub(super) fn update_of_database(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
+        let database = catalog.searched().database;
+        let seen = |record: &Record| match record {
+            Record::Object(known) if known.kind == ObjectKind::Database => Some(record.clone()),
+            Record::Object(known) => Some(Record::Object(object(known, own(database, &known.schema)?))),
+            Record::Table(known) => Some(Record::Table(table(known, own(database, &known.schema)?))),
+            Record::Sequence(known) => Some(Record::Sequence(sequence(known, own(database, &known.schema)?))),
+            Record::Dropped(_) => Some(record.clone()),
+            Record::Roles(_) | Record::Protection(..) => None,
+        };
+        records.iter().filter_map(seen).for_each(|record| catalog.apply(record));
+        catalog.share_with(self);
+        catalog
+    }
+}
+
+impl Changes {
+    /// Changes of a database's catalog as records have them.
+    pub fn stored(&self, database: u32) -> Cow<'_, Self> {
+        if database == FIRST {
+            return Cow::Borrowed(self);
+        }
+        let named = |schema: &str| stored(database, schema);
+        let mut changes = self.clone();
+        for known in changes.put.iter_mut().chain(&mut changes.dropped) {
+            *known = table(known, &named(&known.schema));
+        }
+        changes.put_sequences.iter_mut().for_each(|known| *known = sequence(known, &named(&known.schema)));
+        let own = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
+        own.for_each(|known| *known = object(known, &named(&known.schema)));
+
+        Cow::Owned(changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_sees_its_own_schemas() {
+        assert_eq!((stored(FIRST, "public"), stored(7, "public")), ("public".into(), "7\0public".into()));
+        assert_eq!((own(7, "7\0s"), own(7, "s"), own(FIRST, "7\0s")), (Some("s"), None, None));
+        let changes = |id| Changes {
+            put: vec![Arc::new(TableDescriptor::new(id, "t", Vec::new(), Vec::new()))],
+            ..Changes::default()
+        };
+        let all = CatalogSnapshot::new(1, [changes(100).put, changes(101).stored(7).put.clone()].concat());
+
+        let of = |database| {
+            let own = all.of_database(database);
+            own.tables().map(|table| (table.id, table.schema.clone())).collect::<Vec<_>>()
+        };
+        assert_eq!((of(FIRST), of(7), of(8)), (vec![(100, "public".into())], vec![(101, "public".into())], Vec::new()));
+    }
+}

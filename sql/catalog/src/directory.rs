@@ -1,0 +1,82 @@
+//! Finds descriptors by name, by kind and by what they are made of, without a look at all descriptors. PURE.
+//!
+//! A name is filed under the hash of its first word. So the words of a text lead to every name that the text can hold, quoted or not.
+//! The directory gives candidates, and the caller compares the names.
+
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hasher},
+};
+
+use pg::ObjectKind;
+
+use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
+
+/// What ids are filed under.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Heading {
+    Word(u64),
+    Kind(u8),
+    /// The id of a table, a sequence or an object.
+    MadeOf(u32),
+    /// The id of an index or a constraint.
+    Member(u32),
+}
+
+/// The letter may stand in a name without quotes.
+pub fn is_word_letter(letter: char) -> bool {
+    letter.is_alphanumeric() || matches!(letter, '_' | '$')
+}
+
+/// The words of a text, as they are and in lower case.
+pub fn words(text: &str) -> BTreeSet<String> {
+    let words = text.split(|letter| !is_word_letter(letter)).filter(|word| !word.is_empty());
+    words.flat_map(|word| [word.to_owned(), word.to_lowercase()]).collect()
+}
+
+impl Heading {
+    /// The first word of an operator's name is empty.
+    pub(super) fn name(name: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());
+        Heading::Word(hasher.finish())
+    }
+
+    pub(super) fn kind(kind: ObjectKind) -> Self {
+        Heading::Kind(kind as u8)
+    }
+
+    /// A table is also found by the names of its indexes and foreign keys.
+    pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
+        let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
+        names.map(|name| Self::name(name)).chain(table.member_ids().map(Heading::Member))
+    }
+
+    pub(super) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {
+        let names = object.others.iter().filter(|_| object.kind != ObjectKind::Note).chain([&object.name]);
+        let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
+        names.map(|name| Self::name(name)).chain(parts.map(|id| Heading::MadeOf(*id))).chain([Self::kind(object.kind)])
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Directory(SharedMap<(Heading, u32), ()>);
+
+impl Directory {
+    pub(super) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+        for heading in headings {
+            self.0.insert((heading, id), ());
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+        for heading in headings {
+            self.0.remove(&(heading, id));
+        }
+    }
+
+    /// The ids under a heading, ascending.
+    pub(super) fn under(&self, heading: Heading) -> impl Iterator<Item = u32> {
+        self.0.keys_in((heading, 0)..=(heading, u32::MAX)).map(|(_, id)| *id)
+    }
+}

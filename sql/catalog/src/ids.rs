@@ -1,0 +1,50 @@
+//! Ids that a gateway has reserved for tables, indexes and other objects.
+//!
+//! A gateway that makes many objects reserves ids ahead, which saves a commit for each object.
+//! Ids keep the order of creation: the gateway gives its reserve up when the catalog has a higher id.
+
+use std::ops::Range;
+
+use kv::Client;
+use parking_lot::Mutex;
+
+use crate::{error::SqlResult, store};
+
+/// The reserve is this part of the ids that the gateway has used in a row. So few ids are lost.
+const AHEAD_DIVISOR: u32 = 8;
+const MAX_AHEAD: u32 = 256;
+
+/// A gateway's reserve.
+#[derive(Default)]
+pub struct Ids(Mutex<Reserve>);
+
+#[derive(Default)]
+struct Reserve {
+    left: Range<u32>,
+    /// Ids that were used since another gateway last took some.
+    used: u32,
+}
+
+impl Ids {
+    /// The first of `count` consecutive ids that nobody else gets. All are above `highest`.
+    pub async fn take(&self, client: &Client, count: u32, highest: u32) -> SqlResult<u32> {
+        loop {
+            let wanted = {
+                let mut reserve = self.0.lock();
+                let first = reserve.left.start;
+                if first > highest && reserve.left.len() >= count as usize {
+                    *reserve = Reserve { left: first + count..reserve.left.end, used: reserve.used + count };
+                    return Ok(first);
+                }
+                count + (reserve.used / AHEAD_DIVISOR).min(MAX_AHEAD)
+            };
+            let first = store::allocate_ids(client, wanted).await?;
+            let mut reserve = self.0.lock();
+            if reserve.left.end != first || reserve.left.start <= highest {
+                *reserve = Reserve { left: first + count..first + wanted, used: 0 };
+                return Ok(first);
+            }
+            reserve.left.end += wanted;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The catalog: which tables there are, in system tables, and this gateway's copy of it under a lease.
+//!
+//! ```text
+//!   DDL transaction ── rows of the system tables (store.rs) ── commit ── PD: publish the new version
+//!                                                                          │
+//!   every gateway:  lease.rs reads journal.rs, dooms transactions that have lost their locks (fence.rs), acknowledges
+//!                                                                          │
+//!   the DDL is done when every live gateway has acknowledged, or its lease has run out
+//! ```
+//!
+//! A [`CatalogSnapshot`] never changes; statements are planned against one, and a plan is good as long as its version is the
+//! current one.
+//!
+//! | module | has |
+//! | --- | --- |
+//! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, all other objects, and roles |
+//! | [`access`] | one view of every kind of object, [`access::Securable`], with its owner and privileges |
+//! | [`names`] | the objects that a statement can name, as the crate `pg` wants them |
+//! | [`system`] | `pg_catalog` as rows of a snapshot |
+//! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
+//!
+//! Not here: statements, sessions, rows of users' tables, DataFusion.
+
+pub mod access;
+pub mod acl;
+pub mod annotation;
+pub mod callable;
+pub mod changes;
+pub mod database;
+pub mod descriptor;
+pub mod directory;
+pub mod error;
+pub mod expression;
+pub mod family;
+pub mod fence;
+pub mod foreign_key;
+pub mod garbage;
+pub mod ids;
+mod journal;
+pub mod kept_names;
+pub mod learned;
+pub mod lease;
+pub mod links;
+pub mod name;
+pub mod names;
+pub mod object;
+pub mod planted;
+pub mod protection;
+pub mod record;
+pub mod role;
+pub mod sequence;
+mod shared_map;
+pub mod snapshot;
+pub mod store;
+pub mod system;
+pub mod table_locks;
+pub mod types;
+
+pub use callable::Callable;
+pub use database::Database;
+pub use descriptor::{ColumnDescriptor, Identity, Table, TableDescriptor};
+pub use fence::{Entered, Fence};
+pub use foreign_key::ForeignKeyDescriptor;
+pub use lease::LeasedCatalog;
+pub use object::{Object, ObjectDescriptor};
+pub use role::{Role, Roles};
+pub use sequence::{Sequence, SequenceDescriptor};
+pub use snapshot::CatalogSnapshot;

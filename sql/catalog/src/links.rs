@@ -1,0 +1,141 @@
+//! The ways from one table of a snapshot to others: partitions, inheritance and foreign keys. PURE.
+
+use crate::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    table_locks::Mode,
+};
+
+impl CatalogSnapshot {
+    /// The table that one is a partition of.
+    pub fn partitioned(&self, table: u32) -> Option<&Table> {
+        let family = &self.by_id(table)?.family;
+        family.partition.as_ref().and_then(|_| self.by_id(*family.parents.first()?))
+    }
+    /// The tables whose columns and constraints follow those of a table: its partitions, those that inherit from it, and theirs. Itself first.
+    pub fn descendants(&self, table: u32) -> Vec<&Table> {
+        let mut found: Vec<&Table> = self.by_id(table).into_iter().collect();
+        let mut at = 0;
+        while let Some(table) = found.get(at).copied() {
+            at += 1;
+            for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
+                if !found.iter().any(|known| known.id == child.id) {
+                    found.push(child);
+                }
+            }
+        }
+        found
+    }
+    /// The foreign key of a partitioned table that a partition's foreign key stems from.
+    pub fn inherited_key(
+        &self,
+        table: &TableDescriptor,
+        key: &ForeignKeyDescriptor,
+    ) -> Option<(&Table, &ForeignKeyDescriptor)> {
+        let parent = self.partitioned(table.id)?;
+        Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
+    }
+    /// The tables that a change of rows of one may reach by foreign keys, and how they are locked: its parents, whose rows are
+    /// locked, and from child to child those that reference it, whose rows may be changed, with their parents. Itself first.
+    pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
+        let (mut reached, mut written) = (vec![table], vec![table]);
+        let mut at = 0;
+        while let Some(table) = written.get(at).and_then(|id| self.by_id(*id)) {
+            at += 1;
+            for parent in
+                table.foreign_keys.iter().flat_map(|key| self.with_partitions(key.parent)).map(|parent| parent.id)
+            {
+                if !reached.contains(&parent) {
+                    reached.push(parent);
+                }
+            }
+            for child in &table.family.referrers {
+                if !written.contains(child) {
+                    written.push(*child);
+                }
+                if !reached.contains(child) {
+                    reached.push(*child);
+                }
+            }
+        }
+        let mode = |id: u32| if written.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
+        reached.into_iter().map(|id| (id, mode(id))).collect()
+    }
+    /// The tables that new rows of one reach: its parents. Itself first.
+    pub fn reached_by_insert(&self, table: u32) -> Vec<(u32, Mode)> {
+        let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
+        let mut reached = vec![(table, Mode::RowExclusive)];
+        for parent in keys.flat_map(|key| self.with_partitions(key.parent)).map(|parent| parent.id) {
+            if !reached.iter().any(|(known, _)| *known == parent) {
+                reached.push((parent, Mode::RowShare));
+            }
+        }
+        reached
+    }
+
+    /// A table, and the partitions below it.
+    pub fn with_partitions(&self, table: u32) -> Vec<&Table> {
+        match self.by_id(table) {
+            Some(found) if found.family.partitioned_by.is_some() => self.descendants(table),
+            found => Vec::from_iter(found),
+        }
+    }
+
+    /// A table, and the partitioned tables above it.
+    pub fn upwards(&self, table: u32) -> impl Iterator<Item = &Table> {
+        std::iter::successors(self.by_id(table), |table| self.partitioned(table.id))
+    }
+
+    /// How many parents of a table have a column of this name.
+    pub fn parents_with_column(&self, table: &TableDescriptor, name: &str) -> usize {
+        table.family.parents.iter().filter_map(|id| self.by_id(*id)?.position(name)).count()
+    }
+
+    /// How many parents of a table hand down a check of this name.
+    pub fn parents_with_check(&self, table: &TableDescriptor, name: &str) -> usize {
+        let checks = table.family.parents.iter().filter_map(|id| self.by_id(*id)).flat_map(|parent| &parent.checks);
+        checks.filter(|check| check.name == name && !check.no_inherit).count()
+    }
+
+    /// The foreign keys that reference a table or a partitioned table above it, each with its own table.
+    pub fn keys_on(&self, table: &TableDescriptor) -> Vec<(&Table, &ForeignKeyDescriptor)> {
+        let children = table.family.referrers.iter().filter_map(|id| self.by_id(*id));
+        let keys = children.flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
+        keys.filter(|(_, key)| self.upwards(table.id).any(|above| above.id == key.parent)).collect()
+    }
+
+    /// The foreign key that was declared, for one that a partition may have from a table above it.
+    pub fn declared_key<'a>(
+        &'a self,
+        table: &'a Table,
+        key: &'a ForeignKeyDescriptor,
+    ) -> (&'a Table, &'a ForeignKeyDescriptor) {
+        std::iter::successors(Some((table, key)), |(table, key)| self.inherited_key(table, key))
+            .last()
+            .unwrap_or((table, key))
+    }
+
+    /// A foreign key with the columns and the index of `holder`, which is its parent or a partition below that. 42830 without such an index.
+    pub fn key_within(&self, key: &ForeignKeyDescriptor, holder: &TableDescriptor) -> SqlResult<ForeignKeyDescriptor> {
+        let Some(parent) = self.by_id(key.parent).filter(|parent| parent.id != holder.id) else {
+            return Ok(key.clone());
+        };
+        let referenced =
+            Vec::from_iter(key.referenced.iter().filter_map(|at| holder.position(&parent.columns[*at].name)));
+        let index = holder.unique_index(&referenced).ok_or_else(|| no_unique_index(holder))?;
+        Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })
+    }
+
+    /// The tables that hold the rows which a foreign key references, each with the key [within](Self::key_within) it.
+    pub fn holders(&self, key: &ForeignKeyDescriptor) -> SqlResult<Vec<(&Table, ForeignKeyDescriptor)>> {
+        let holders =
+            self.with_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());
+        holders.map(|holder| Ok((holder, self.key_within(key, holder)?))).collect()
+    }
+}
+
+/// 42830.
+pub fn no_unique_index(parent: &TableDescriptor) -> SqlError {
+    let message = format!("there is no unique constraint matching given keys for referenced table \"{}\"", parent.name);
+    SqlError::new(SqlState::INVALID_FOREIGN_KEY, message)
+}

@@ -1,0 +1,594 @@
+//! The tables, sequences and objects of a catalog snapshot that a statement can name, as `pg` wants them.
+//!
+//! A statement that names a view or a function names all that is in its text, too.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use pg::{
+    Names, NewColumn, ObjectKind, Unique,
+    definitions::{is_comment, without_body},
+    oids::object_of,
+};
+
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
+    descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
+    directory::words,
+    error::SqlResult,
+    kept_names::{self, Kept, Sources},
+    name::quoted,
+    sequence::Owner,
+    system::{
+        INFORMATION_SCHEMA, PG_CATALOG,
+        cluster::{self, View},
+        oids,
+    },
+    types::ColumnType,
+};
+
+/// The kind of which a word may mean any object: `regtype`, `to_regtype`.
+fn spoken_kind(word: &str) -> Option<ObjectKind> {
+    match word.strip_prefix("to_").unwrap_or(word) {
+        "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
+        "regproc" | "regprocedure" | "typsend" | "typoutput" => Some(ObjectKind::Function),
+        "regoper" | "regoperator" => Some(ObjectKind::Operator),
+        "regnamespace" => Some(ObjectKind::Schema),
+        _ => None,
+    }
+}
+
+/// What is wanted of a catalog.
+struct Wanted<'a> {
+    snapshot: &'a CatalogSnapshot,
+    tables: BTreeMap<u32, &'a Table>,
+    /// Tables that it speaks of itself. Of their partitions, and of those that inherit from them, only rows count.
+    named: BTreeSet<u32>,
+    objects: BTreeMap<u32, &'a Object>,
+    sequences: BTreeSet<u32>,
+    /// Names that system tables may have which the crate `pg` does not know, with their schema.
+    system: BTreeSet<(&'static str, String)>,
+    /// Texts whose words are still to be looked up.
+    texts: Vec<String>,
+    /// Something may change rows: triggers count.
+    writes: bool,
+    /// It may speak of relations that it does not name: of all, as `regclass` does.
+    speaks: bool,
+    /// Checks and indexes that call functions count: statements make or change objects.
+    constraints: bool,
+    /// Functions may run.
+    runs: bool,
+}
+
+/// What the names of a statement mean.
+pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted::new(sql, snapshot);
+    wanted.follow();
+    wanted.names()
+}
+
+/// The text of a statement, and those of the objects that it can name.
+pub fn texts(sql: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
+    let mut wanted = Wanted::new(sql, snapshot);
+    wanted.follow();
+    let made = wanted.objects.values().flat_map(|object| object.statements.iter().cloned());
+    std::iter::once(sql.to_owned()).chain(made).collect()
+}
+
+/// The ids of the tables that a statement, its functions and its triggers can name.
+pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
+    let mut wanted = Wanted::new(sql, snapshot);
+    wanted.follow();
+    wanted.tables.into_keys().collect()
+}
+
+/// What the names of an object mean, itself included.
+pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
+}
+
+/// Some objects, or some tables with nothing but their columns, and names that have them.
+pub struct Group {
+    /// Their ids.
+    pub ids: Vec<u32>,
+    /// The names. They also have what the members are made of.
+    pub kept: Arc<Kept>,
+}
+
+/// The ids that one group spans. The time to make names grows with the square of their number, or faster.
+const GROUP_IDS: u32 = 32;
+
+/// Groups for objects or tables, whose ids ascend. A new object changes only one group. Operators name each other, and stay together.
+pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
+    let place = |id: u32| match snapshot.object(id) {
+        Some(object) if object.kind == ObjectKind::Operator => 0,
+        Some(_) => id / GROUP_IDS,
+        None => id / (GROUP_IDS * GROUP_IDS),
+    };
+    Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(|ids| group(ids.to_vec(), snapshot)).collect()
+}
+
+fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+    let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
+    for id in &ids {
+        wanted.by_id(*id);
+        snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
+    }
+    wanted.follow();
+    let schemas =
+        wanted.tables.values().map(|table| &table.schema).chain(wanted.objects.values().map(|object| &object.schema));
+    let schemas = Vec::from_iter(schemas.filter_map(|name| snapshot.schema(name)).map(|schema| (schema.id, schema)));
+    wanted.objects.extend(schemas);
+    Ok(Group { ids, kept: wanted.kept()? })
+}
+
+/// A table with the objects that are made of it or of the tables above it.
+pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted::defining("", snapshot);
+    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
+    wanted.users();
+    wanted.names()
+}
+
+/// What the names of a statement mean that [stands alone](pg::Parsed::stands_alone).
+pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    // The words of a comment name nothing.
+    let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
+    let mut wanted = Wanted::defining(text.map_or(sql, |(head, _)| head), snapshot);
+    wanted.follow();
+    wanted.names()
+}
+
+/// For any other statement about objects: those that it names, and all that depends on them.
+pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let (text, mut wanted) = (statement.text(), Wanted::defining(statement.text(), snapshot));
+    let words = words(text);
+    let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
+    let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let mut changed = Vec::from_iter(named.map(|object| object.id));
+    if statement.changes_schemas() {
+        let all = (snapshot.tables().map(|table| (table.id, &table.schema)))
+            .chain(snapshot.sequences().map(|sequence| (sequence.id, &sequence.schema)))
+            .chain(snapshot.objects().map(|object| (object.id, &object.schema)));
+        changed.extend(all.filter(|(_, schema)| has_name(text, &words, schema)).map(|(id, _)| id));
+    }
+    let changed = closure(changed, |id| snapshot.users_of(id).map(|user| user.id));
+    changed.iter().for_each(|id| wanted.by_id(*id));
+    wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
+    let depends = |table: &&Table| {
+        let types = table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid()));
+        let called = table.family.callable.objects().iter().map(|object| object.id);
+        types.chain(called).chain([table.id]).any(|id| changed.contains(&id))
+    };
+    snapshot.tables().filter(depends).for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+/// A text with these words has the name. A name in quotes may be any text.
+fn has_name(text: &str, words: &BTreeSet<String>, name: &str) -> bool {
+    words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")))
+}
+
+fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
+    let mut names = std::iter::once(&object.name).chain(&object.others);
+    match object.kind {
+        ObjectKind::Note | ObjectKind::Extension | ObjectKind::Query | ObjectKind::Condition | ObjectKind::Database => {
+            false
+        }
+        ObjectKind::Operator => names.any(|name| text.contains(name)),
+        _ => names.any(|name| has_name(text, words, name)),
+    }
+}
+
+/// The ids that `step` reaches from `first`, and those of `first`.
+fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: impl Fn(u32) -> I) -> BTreeSet<u32> {
+    let (mut next, mut reached) = (Vec::from_iter(first), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if reached.insert(id) {
+            next.extend(step(id));
+        }
+    }
+    reached
+}
+
+/// What the names in expressions of a table mean.
+pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
+    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+impl<'a> Wanted<'a> {
+    fn new(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+        Wanted {
+            snapshot,
+            tables: BTreeMap::new(),
+            named: BTreeSet::new(),
+            objects: BTreeMap::new(),
+            sequences: BTreeSet::new(),
+            system: BTreeSet::new(),
+            texts: vec![sql.to_owned()],
+            writes: false,
+            speaks: false,
+            constraints: false,
+            runs: true,
+        }
+    }
+
+    /// For a statement that makes or changes objects. All schemas are there.
+    fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+        let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
+        Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
+    }
+
+    /// Adds the objects that are made of the wanted tables.
+    fn users(&mut self) {
+        let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
+        Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
+        self.follow();
+    }
+
+    /// A table, those whose rows are its own, and those that it is a partition of, whose triggers are its own.
+    fn table(&mut self, table: &'a Table) {
+        if !self.named.insert(table.id) {
+            return;
+        }
+        let snapshot = self.snapshot;
+        self.one(table);
+        snapshot.policies_of(table.id).iter().flat_map(|policy| policy.conditions()).for_each(|id| self.by_id(id));
+        if !table.family.children.is_empty() {
+            snapshot.descendants(table.id).into_iter().for_each(|member| self.one(member));
+        }
+        std::iter::successors(Some(table), |table| snapshot.partitioned(table.id)).for_each(|above| self.one(above));
+    }
+
+    fn one(&mut self, table: &'a Table) {
+        if self.tables.insert(table.id, table).is_some() {
+            return;
+        }
+        self.sequences.extend(table.columns.iter().filter_map(|column| column.sequence));
+        for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
+            self.by_id(id);
+        }
+        // The default of a serial column names nothing but its sequence.
+        let is_drawn = |text: &str| {
+            table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
+        };
+        self.texts
+            .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
+    }
+
+    fn by_id(&mut self, id: u32) {
+        if let Some(object) = self.snapshot.object(id) {
+            self.object(object);
+        }
+    }
+
+    fn object(&mut self, object: &'a Object) {
+        if object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
+            return;
+        }
+        let is_unread = object.kind == ObjectKind::Function && !self.runs;
+        let statements = object.statements.iter().filter(|text| !is_comment(text));
+        self.texts.extend(statements.map(|text| if is_unread { without_body(text) } else { text.clone() }));
+        object.objects.iter().for_each(|id| self.by_id(*id));
+        for table in object.tables.iter().filter_map(|id| self.snapshot.by_id(*id)) {
+            self.table(table);
+        }
+    }
+
+    fn follow(&mut self) {
+        while !self.texts.is_empty() {
+            while let Some(text) = self.texts.pop() {
+                self.text(&text);
+            }
+            if self.writes {
+                self.triggers();
+            }
+        }
+    }
+
+    /// Adds what a text can name.
+    fn text(&mut self, text: &str) {
+        let (words, snapshot) = (words(text), self.snapshot);
+        let is_named = |name: &str| has_name(text, &words, name);
+        self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
+        self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
+        // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
+        if words.contains(cluster::FLAREDB) {
+            let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
+            self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+        }
+        let standard = words.contains(INFORMATION_SCHEMA);
+        for word in &words {
+            let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
+            let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
+            self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
+        }
+        // What PL/pgSQL's EXECUTE runs is not known before it does.
+        if self.runs && words.contains("execute") && (words.contains("language") || words.contains("do")) {
+            snapshot.tables().for_each(|table| self.table(table));
+        }
+        // Many tables may have a trigger of one name. A statement means those of the tables that it names.
+        let is_near = |object: &Object| {
+            object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
+        };
+        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
+        for id in snapshot.candidates_in(&words) {
+            snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
+            snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
+            self.sequences.extend(snapshot.sequence(id).filter(|known| is_named(&known.name)).map(|known| known.id));
+        }
+        let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
+        spoken.for_each(|object| self.object(object));
+    }
+
+    /// Adds the triggers and rules of the wanted tables and views.
+    fn triggers(&mut self) {
+        let snapshot = self.snapshot;
+        let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
+        for id in Vec::from_iter(self.tables.keys().copied().chain(views)) {
+            let fires = |object: &&Object| match object.kind {
+                ObjectKind::Trigger => true,
+                ObjectKind::Rule => object.rule_of == Some(id) || object.objects.contains(&id),
+                _ => false,
+            };
+            snapshot.users_of(id).filter(fires).for_each(|trigger| self.object(trigger));
+        }
+    }
+
+    fn names(&self) -> SqlResult<Arc<Names>> {
+        self.kept().map(|kept| Arc::clone(&kept.names))
+    }
+
+    fn kept(&self) -> SqlResult<Arc<Kept>> {
+        let snapshot = self.snapshot;
+        let sources = || Sources {
+            tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
+            objects: self.objects.values().copied().cloned().collect(),
+            sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
+            system: self.system.clone(),
+            constraints: self.constraints,
+            relations: None,
+        };
+        let own = kept_names::of(sources(), || self.make())?;
+        if !self.speaks {
+            return Ok(own);
+        }
+        let views = snapshot.of_kind(ObjectKind::View).cloned().collect();
+        let relations = Some((snapshot.tables().cloned().collect(), snapshot.sequences().cloned().collect(), views));
+        kept_names::of(Sources { relations, ..sources() }, || with_relations(Names::clone(&own.names), snapshot))
+    }
+
+    fn make(&self) -> SqlResult<Names> {
+        let mut making = Making { names: Names::new(), done: BTreeSet::new(), wanted: self };
+        for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
+            making.object(schema)?;
+        }
+        for sequence in self.sequences.iter().filter_map(|id| self.snapshot.sequence(*id)) {
+            making.names.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
+        }
+        for (schema, name) in &self.system {
+            let Some(view) = View::named(schema, name).filter(|_| *schema == cluster::FLAREDB) else {
+                making.names.add_relation(schema, name)?;
+                continue;
+            };
+            let columns: Vec<(&str, u32)> =
+                view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
+            making.names.add_view(schema, name, &columns)?;
+        }
+        self.tables.values().try_for_each(|table| making.table(table))?;
+        self.objects.values().try_for_each(|object| making.object(object))?;
+        Ok(making.names)
+    }
+}
+
+/// Makes what is wanted, each behind what it is made of.
+struct Making<'a> {
+    names: Names,
+    done: BTreeSet<u32>,
+    wanted: &'a Wanted<'a>,
+}
+
+/// Adds the names of all relations that are not there yet.
+fn with_relations(mut names: Names, snapshot: &CatalogSnapshot) -> SqlResult<Names> {
+    for table in snapshot.tables() {
+        names.add_name(oids::of(table.id), &table.schema, &table.name)?;
+        oids::indexes(table).try_for_each(|(oid, name)| names.add_name(oid, &table.schema, name))?;
+    }
+    for sequence in snapshot.sequences() {
+        names.add_name(oids::of(sequence.id), &sequence.schema, &sequence.name)?;
+    }
+    for view in snapshot.of_kind(ObjectKind::View) {
+        names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    Ok(names)
+}
+
+impl Making<'_> {
+    fn table(&mut self, table: &TableDescriptor) -> SqlResult<()> {
+        if !self.done.insert(table.id) {
+            return Ok(());
+        }
+        for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
+            if let Some(object) = self.wanted.objects.get(&id) {
+                self.object(object)?;
+            }
+        }
+        // What its expressions call, and cast to.
+        let texts: Vec<&str> = table.expressions().collect();
+        let called = self.wanted.objects.values().filter(|object| {
+            let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
+            (is_type || matches!(object.kind, ObjectKind::Function | ObjectKind::Operator))
+                && texts.iter().any(|text| text.contains(&object.name))
+        });
+        called.into_iter().try_for_each(|function| self.object(function))?;
+        let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
+        let parents: Vec<&Table> = parents.copied().collect();
+        parents.iter().try_for_each(|parent| self.table(parent))?;
+        match self.wanted.named.contains(&table.id) || table.family.partitioned_by.is_some() {
+            true => add(&mut self.names, table, self.wanted.snapshot)?,
+            false => add_rows(&mut self.names, table)?,
+        }
+        // Only what may depend on a function is needed.
+        if self.wanted.constraints && !table.family.callable.is_empty() {
+            for check in &table.checks {
+                self.names.add_constraint(
+                    (&table.schema, &table.name),
+                    (&check.name, &check.expr),
+                    oids::of(check.id),
+                )?;
+            }
+            let btree = |index: &&SpecialIndex| !index.unique && index.definition.contains(" USING btree ");
+            for index in table.special_indexes.iter().filter(btree) {
+                self.names.add_index(oids::of(index.id), &index.statement(table))?;
+            }
+        }
+        link(&mut self.names, table, &parents)
+    }
+
+    fn object(&mut self, object: &Object) -> SqlResult<()> {
+        if !self.done.insert(object.id) {
+            return Ok(());
+        }
+        for needed in object.objects.iter().filter_map(|id| self.wanted.objects.get(id)) {
+            self.object(needed)?;
+        }
+        for needed in object.tables.iter().filter_map(|id| self.wanted.tables.get(id)) {
+            self.table(needed)?;
+        }
+        if matches!(object.kind, ObjectKind::Extension | ObjectKind::Database) {
+            return Ok(());
+        }
+        if object.is_gone() {
+            return Ok(self.names.drop_public()?);
+        }
+        for temporary in object.path.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
+            self.names.add_schema(temporary)?;
+        }
+        let parts = closure([object.id], |id| {
+            self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
+        });
+        Ok(self.names.add_object_of(object.id, &object.statements, &object.path, &parts)?)
+    }
+}
+
+/// Adds a table of which nothing but its rows is known.
+fn add_rows(names: &mut Names, table: &TableDescriptor) -> SqlResult<()> {
+    let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+    Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
+}
+
+/// A partitioned table and all that is below it, and the tables above. `apart`: this one is no partition yet.
+pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlResult<Names> {
+    let above: Vec<&Table> =
+        std::iter::successors(snapshot.partitioned(table), |table| snapshot.partitioned(table.id)).collect();
+    let all = Vec::from_iter(above.into_iter().rev().chain(snapshot.descendants(table)));
+    let mut names = snapshot.callable(all.iter().filter_map(|table| table.family.partitioned_by.as_deref())).names()?;
+    for table in all {
+        match &table.family.partitioned_by {
+            None => add_rows(&mut names, table)?,
+            Some(by) => {
+                let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+                names.add_partitioned(table.id, (&table.schema, &table.name), &columns, &[], by)?;
+            }
+        }
+        if let Some(parent) = snapshot.partitioned(table.id).filter(|_| apart != Some(table.id)) {
+            link(&mut names, table, &[parent])?;
+        }
+    }
+    Ok(names)
+}
+
+/// A column of which nothing but its values is known.
+pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
+    let ColumnType { pg_type, type_mod } = column.column_type;
+    NewColumn { name: column.name.clone(), oid: pg_type.oid(), type_mod, default: None, always: false, generated: None }
+}
+
+/// A table, which is there, is a partition of one of these or inherits from them.
+fn link(names: &mut Names, table: &TableDescriptor, parents: &[&Table]) -> SqlResult<()> {
+    let parents: Vec<u32> = parents.iter().map(|parent| parent.id).collect();
+    match (&table.family.partition, parents.as_slice()) {
+        (_, []) => Ok(()),
+        (Some(partition), [parent, ..]) => Ok(names.attach(table.id, *parent, &partition.bound)?),
+        (None, parents) => Ok(names.inherit(table.id, parents)?),
+    }
+}
+
+/// Adds a table with its visible columns and its unique constraints.
+pub fn add(names: &mut Names, table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
+    let column = |at: &usize| {
+        let column = &table.columns[*at];
+        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
+        let next = drawn.map(|from| {
+            let name = format!("{}.{}", quoted(&from.schema), quoted(&from.name));
+            format!("nextval('{}')", name.replace('\'', "''"))
+        });
+        NewColumn {
+            name: column.name.clone(),
+            oid: column.column_type.pg_type.oid(),
+            type_mod: column.column_type.type_mod,
+            default: next.or_else(|| column.default.clone()),
+            always: column.identity == Some(Identity::Always),
+            generated: column.generated.clone(),
+        }
+    };
+    let columns: Vec<NewColumn> = visible.iter().map(column).collect();
+    let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
+    let key = table.primary_key.as_ref().and_then(|name| {
+        let columns = of(&table.key)?;
+        Some(Unique {
+            oid: oids::primary_index(table),
+            name: name.clone(),
+            columns,
+            constraint: true,
+            primary: true,
+            deferrable: false,
+            definition: None,
+        })
+    });
+    let unique = |index: &IndexDescriptor| {
+        let at: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
+        Some(Unique {
+            oid: oids::of(index.id),
+            name: index.name.clone(),
+            columns: of(&at)?,
+            constraint: index.constraint,
+            primary: index.primary,
+            deferrable: index.is_deferrable(),
+            definition: None,
+        })
+    };
+    let uniques = table.indexes.iter().filter(|index| index.unique && index.public).filter_map(unique);
+    let special = table.special_indexes.iter().filter(|index| index.unique).map(|index| Unique {
+        oid: oids::of(index.id),
+        name: index.name.clone(),
+        columns: Vec::new(),
+        constraint: false,
+        primary: false,
+        deferrable: false,
+        definition: Some(index.statement(table)),
+    });
+    let uniques: Vec<Unique> = key.into_iter().chain(uniques).chain(special).collect();
+    let name = (table.schema.as_str(), table.name.as_str());
+    match &table.family.partitioned_by {
+        None => names.add_table(table.id, name, &columns, &uniques)?,
+        Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
+    }
+    for (number, at) in (1..).zip(&visible) {
+        let column = &table.columns[*at];
+        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
+        let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
+        if let Some(own) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {
+            names.own_sequence((&own.schema, &own.name), table.id, number)?;
+        }
+    }
+    Ok(())
+}

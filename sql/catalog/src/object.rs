@@ -1,0 +1,172 @@
+//! Objects that are neither tables nor sequences: schemas, views, types, functions, operators, triggers. PURE.
+//!
+//! A descriptor has the statements that make its object; the crate `pg` makes it of them wherever it is needed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pg::ObjectKind;
+use prost::Message;
+
+use crate::{
+    error::SqlResult,
+    record::{corrupt, record_of, versioned},
+};
+
+/// An object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectDescriptor {
+    /// Its identity, from the ids of tables. Its oids follow from it.
+    pub id: u32,
+    /// What it is.
+    pub kind: ObjectKind,
+    /// Its schema; a trigger's is its table's, a schema's its own name.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// Counts changes of this descriptor, from 1.
+    pub version: u64,
+    /// What makes it, in this order: CREATE, and what was said of it since.
+    pub statements: Vec<String>,
+    /// The schemas of the search path when it was made.
+    pub path: Vec<String>,
+    /// Ids of the tables that it is made of.
+    pub tables: Vec<u32>,
+    /// Ids of the objects that it is made of.
+    pub objects: Vec<u32>,
+    /// Names of what comes with it: a range's multirange, an operator's commutator.
+    pub others: Vec<String>,
+    /// The table whose rule or trigger it is, or the materialized view whose query; a view has none.
+    pub rule_of: Option<u32>,
+    /// The id of the extension that it came with.
+    pub extension: Option<u32>,
+}
+
+impl ObjectDescriptor {
+    /// It says that something every database has is gone: the schema `public`.
+    pub fn is_gone(&self) -> bool {
+        self.kind == ObjectKind::Schema && self.statements.is_empty()
+    }
+    /// It is a part of the table: its trigger, its rule, what is said of it.
+    pub fn goes_with(&self, table: u32) -> bool {
+        match self.kind {
+            ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
+            ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
+            _ => false,
+        }
+    }
+}
+
+/// A shared descriptor.
+pub type Object = Arc<ObjectDescriptor>;
+
+#[derive(Clone, PartialEq, Message)]
+struct ObjectRecord {
+    #[prost(uint32, tag = "1")]
+    id: u32,
+    #[prost(uint32, tag = "2")]
+    kind: u32,
+    #[prost(string, tag = "3")]
+    schema: String,
+    #[prost(string, tag = "4")]
+    name: String,
+    #[prost(uint64, tag = "5")]
+    version: u64,
+    #[prost(string, repeated, tag = "6")]
+    statements: Vec<String>,
+    #[prost(string, repeated, tag = "7")]
+    path: Vec<String>,
+    #[prost(uint32, repeated, tag = "8")]
+    tables: Vec<u32>,
+    #[prost(uint32, repeated, tag = "9")]
+    objects: Vec<u32>,
+    #[prost(string, repeated, tag = "10")]
+    others: Vec<String>,
+    #[prost(uint32, optional, tag = "11")]
+    rule_of: Option<u32>,
+    #[prost(uint32, optional, tag = "12")]
+    extension: Option<u32>,
+}
+
+/// Their places are what records have.
+const KINDS: [ObjectKind; 13] = [
+    ObjectKind::Schema,
+    ObjectKind::View,
+    ObjectKind::Type,
+    ObjectKind::Function,
+    ObjectKind::Trigger,
+    ObjectKind::Note,
+    ObjectKind::Rule,
+    ObjectKind::Operator,
+    ObjectKind::OperatorClass,
+    ObjectKind::Extension,
+    ObjectKind::Query,
+    ObjectKind::Database,
+    ObjectKind::Condition,
+];
+
+/// A descriptor's bytes.
+pub fn encode(object: &ObjectDescriptor) -> Bytes {
+    let object = object.clone();
+    versioned(&ObjectRecord {
+        id: object.id,
+        kind: KINDS.iter().position(|known| *known == object.kind).unwrap_or_default() as u32,
+        schema: object.schema,
+        name: object.name,
+        version: object.version,
+        statements: object.statements,
+        path: object.path,
+        tables: object.tables,
+        objects: object.objects,
+        others: object.others,
+        rule_of: object.rule_of,
+        extension: object.extension,
+    })
+}
+
+/// The reverse; XX001 for bytes that are no descriptor of this version.
+pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
+    let record: ObjectRecord = record_of(bytes)?;
+    let kind = KINDS.get(record.kind as usize).copied();
+    Ok(Arc::new(ObjectDescriptor {
+        id: record.id,
+        kind: kind.ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
+        schema: record.schema,
+        name: record.name,
+        version: record.version,
+        statements: record.statements,
+        path: record.path,
+        tables: record.tables,
+        objects: record.objects,
+        others: record.others,
+        rule_of: record.rule_of,
+        extension: record.extension,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptors_come_back() {
+        for kind in KINDS {
+            let object = ObjectDescriptor {
+                id: 100,
+                kind,
+                schema: "public".into(),
+                name: "v".into(),
+                version: 2,
+                statements: vec!["CREATE VIEW v AS SELECT 1".into()],
+                path: vec!["public".into()],
+                tables: vec![7],
+                objects: vec![8, 9],
+                others: vec!["w".into()],
+                rule_of: Some(7),
+                extension: Some(6),
+            };
+            assert_eq!(*decode(&encode(&object)).unwrap(), object);
+        }
+        assert!(decode(b"").is_err());
+    }
+}

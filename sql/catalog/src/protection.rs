@@ -1,0 +1,114 @@
+//! The protection of an object: its owner, its access control lists and its policies. One record serves every kind of object. PURE.
+//!
+//! An object without a record has its initial protection: `postgres` owns it, and nothing is granted beyond the defaults.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use prost::Message;
+
+use crate::acl::Acl;
+
+/// The id of an object's database, or [`SHARED`], and the object's oid.
+pub type ProtectionKey = (u32, u32);
+/// The records of all databases.
+pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
+
+/// In a [`ProtectionKey`]: the object is a database itself.
+pub const SHARED: u32 = u32::MAX;
+
+/// The protection of one object.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Protection {
+    /// The owner's oid.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// `None`: the default privileges of the object's class.
+    #[prost(message, optional, tag = "2")]
+    pub acl: Option<Acl>,
+    /// The lists of a relation's columns, by `attnum`. No list is empty.
+    #[prost(btree_map = "uint32, message", tag = "3")]
+    pub columns: BTreeMap<u32, Acl>,
+    /// A table's policies, in the order of their names.
+    #[prost(message, repeated, tag = "4")]
+    pub policies: Vec<Policy>,
+    /// FORCE ROW LEVEL SECURITY: the policies bind the owner too.
+    #[prost(bool, tag = "5")]
+    pub binds_owner: bool,
+    /// The privileges of new objects in a schema or a database.
+    #[prost(message, repeated, tag = "6")]
+    pub defaults: Vec<DefaultAcl>,
+}
+
+impl Protection {
+    /// The role owns the object, or stands in one of its lists or policies.
+    pub fn mentions(&self, role: u32) -> bool {
+        self.owner == role
+            || self.acl.iter().chain(self.columns.values()).any(|acl| acl.mentions(role))
+            || self.policies.iter().any(|policy| policy.roles.contains(&role))
+            || self.defaults.iter().any(|default| default.role == role || default.acl.mentions(role))
+    }
+
+    /// The object's own list and the lists of its columns.
+    pub fn acls_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
+        self.acl.iter_mut().chain(self.columns.values_mut())
+    }
+}
+
+/// A row security policy: a row of `pg_policy`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Policy {
+    /// The policy's id; its oid follows from the id.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The name, unique in the table.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The letter of [`pg::authority::Policy::command`].
+    #[prost(uint32, tag = "3")]
+    pub command: u32,
+    /// PERMISSIVE; otherwise RESTRICTIVE.
+    #[prost(bool, tag = "4")]
+    pub permissive: bool,
+    /// The oids of the roles that the policy binds, or PUBLIC alone.
+    #[prost(uint32, repeated, tag = "5")]
+    pub roles: Vec<u32>,
+    /// The object id of the USING condition.
+    #[prost(uint32, optional, tag = "6")]
+    pub using: Option<u32>,
+    /// The object id of the WITH CHECK condition.
+    #[prost(uint32, optional, tag = "7")]
+    pub check: Option<u32>,
+    /// COMMENT ON POLICY.
+    #[prost(string, optional, tag = "8")]
+    pub comment: Option<String>,
+}
+
+impl Policy {
+    /// The object ids of the conditions.
+    pub fn conditions(&self) -> impl Iterator<Item = u32> + use<> {
+        self.using.into_iter().chain(self.check)
+    }
+}
+
+/// ALTER DEFAULT PRIVILEGES: a row of `pg_default_acl`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DefaultAcl {
+    /// The oid of the role that creates the objects.
+    #[prost(uint32, tag = "1")]
+    pub role: u32,
+    /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas.
+    #[prost(string, tag = "2")]
+    pub objects: String,
+    /// A database's list replaces the defaults of the class. A schema's list is added.
+    #[prost(message, required, tag = "3")]
+    pub acl: Acl,
+}
+
+/// A transaction's change of one record. `None`: there is no record.
+#[derive(Clone, Debug)]
+pub struct ProtectionChange {
+    /// The record that the transaction found. The commit fails with 40001 when another record is stored.
+    pub before: Option<Arc<Protection>>,
+    /// The new record.
+    pub after: Option<Arc<Protection>>,
+}

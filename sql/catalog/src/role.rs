@@ -1,0 +1,348 @@
+//! Roles: who there is, and by what they show who they are. PURE.
+//!
+//! All roles are one record. They are few, every login asks for them, and what a change must not break is about all of them: names are
+//! unique, and somebody can still log in. They are no objects as views are: `pg` makes those of their statements wherever names are looked
+//! up, and a role's would hold its password.
+//!
+//! The record also has memberships, login rules, and the default settings of sessions. Privileges are kept with their objects ([`super::protection`]).
+
+use std::{collections::BTreeMap, fmt, sync::LazyLock};
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{
+    error::SqlResult,
+    record::{record_of, versioned},
+};
+
+/// The role that every cluster has; it is always a superuser.
+pub const POSTGRES: &str = "postgres";
+/// Its oid, as in PostgreSQL.
+pub const POSTGRES_OID: u32 = 10;
+/// Oids of users' roles are above.
+pub const LAST_SYSTEM_OID: u32 = 16_383;
+/// `pg_database_owner`: its one member is the owner of the session's database.
+pub const DATABASE_OWNER: u32 = 6171;
+/// `pg_read_all_data`.
+pub const READ_ALL_DATA: u32 = 6181;
+/// `pg_write_all_data`.
+pub const WRITE_ALL_DATA: u32 = 6182;
+/// `pg_read_all_stats`, which `pg_monitor` is a member of.
+pub const READ_ALL_STATS: u32 = 3375;
+/// `pg_signal_backend`.
+pub const SIGNAL_BACKEND: u32 = 4200;
+/// `pg_monitor`.
+pub const MONITOR: u32 = 3373;
+const READ_ALL_SETTINGS: u32 = 3374;
+const STAT_SCAN_TABLES: u32 = 3377;
+
+/// The predefined roles (manual, 22.5). The record does not hold them.
+static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
+    let names = [
+        (DATABASE_OWNER, "pg_database_owner"),
+        (READ_ALL_DATA, "pg_read_all_data"),
+        (WRITE_ALL_DATA, "pg_write_all_data"),
+        (MONITOR, "pg_monitor"),
+        (READ_ALL_SETTINGS, "pg_read_all_settings"),
+        (READ_ALL_STATS, "pg_read_all_stats"),
+        (STAT_SCAN_TABLES, "pg_stat_scan_tables"),
+        (4569, "pg_read_server_files"),
+        (4570, "pg_write_server_files"),
+        (4571, "pg_execute_server_program"),
+        (SIGNAL_BACKEND, "pg_signal_backend"),
+        (4544, "pg_checkpoint"),
+    ];
+    names.map(|(oid, name)| Role { oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() })
+});
+
+/// A row of `pg_auth_members`. Memberships have no cycle.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Membership {
+    /// The oid of the role that has the member.
+    #[prost(uint32, tag = "1")]
+    pub role: u32,
+    /// The member's oid.
+    #[prost(uint32, tag = "2")]
+    pub member: u32,
+    /// The grantor's oid.
+    #[prost(uint32, tag = "3")]
+    pub grantor: u32,
+    /// The member may grant the role to others.
+    #[prost(bool, tag = "4")]
+    pub admin: bool,
+}
+
+/// The value that a setting has in new sessions.
+#[derive(Clone, PartialEq, Message)]
+pub struct SettingDefault {
+    /// The oid of the role that logs in; `None`: any role.
+    #[prost(uint32, optional, tag = "1")]
+    pub role: Option<u32>,
+    /// The id of the database; `None`: any database.
+    #[prost(uint32, optional, tag = "2")]
+    pub database: Option<u32>,
+    /// The setting's name, in lower case.
+    #[prost(string, tag = "3")]
+    pub name: String,
+    /// The value.
+    #[prost(string, tag = "4")]
+    pub value: String,
+}
+
+/// A role.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct Role {
+    /// `pg_authid.oid`. It is never used again.
+    #[prost(uint32, tag = "1")]
+    pub oid: u32,
+    /// Its name.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// SUPERUSER.
+    #[prost(bool, tag = "3")]
+    pub superuser: bool,
+    /// INHERIT.
+    #[prost(bool, tag = "4")]
+    pub inherit: bool,
+    /// CREATEROLE.
+    #[prost(bool, tag = "5")]
+    pub create_role: bool,
+    /// CREATEDB.
+    #[prost(bool, tag = "6")]
+    pub create_db: bool,
+    /// LOGIN.
+    #[prost(bool, tag = "7")]
+    pub can_login: bool,
+    /// REPLICATION.
+    #[prost(bool, tag = "8")]
+    pub replication: bool,
+    /// BYPASSRLS.
+    #[prost(bool, tag = "9")]
+    pub bypass_rls: bool,
+    /// Sessions at most, −1 for no limit. It does not bind superusers.
+    #[prost(sint32, tag = "10")]
+    pub connection_limit: i32,
+    /// What is kept of its password: the text of a [`crate::Verifier`].
+    #[prost(string, optional, tag = "11")]
+    pub verifier: Option<String>,
+    /// The password does not count after, in microseconds since 1970 UTC; `i64::MAX` for infinity.
+    #[prost(sint64, optional, tag = "12")]
+    pub valid_until_us: Option<i64>,
+}
+
+/// The verifier is nobody's business.
+impl fmt::Debug for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Role").field("oid", &self.oid).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// All roles.
+#[derive(Clone, PartialEq)]
+pub struct Roles {
+    /// Counts changes, from 1; 0 is what every cluster begins with.
+    pub version: u64,
+    /// Known to the nodes of the cluster and to nobody else; empty until the first change.
+    pub secret: Bytes,
+    /// The newest oid that a role has had.
+    pub last_oid: u32,
+    /// In the order in which they were made.
+    pub all: Vec<Role>,
+    /// In the order in which they were granted.
+    pub memberships: Vec<Membership>,
+    /// ALTER ROLE … SET and ALTER DATABASE … SET.
+    pub defaults: Vec<SettingDefault>,
+    /// The text of the login rules; `None`: the default rules.
+    pub login_rules: Option<String>,
+    /// Sessions at most on each node, by database id.
+    pub database_limits: BTreeMap<u32, i32>,
+}
+
+impl Default for Roles {
+    fn default() -> Self {
+        let postgres = Role {
+            oid: POSTGRES_OID,
+            name: POSTGRES.to_owned(),
+            superuser: true,
+            inherit: true,
+            create_role: true,
+            create_db: true,
+            can_login: true,
+            replication: true,
+            bypass_rls: true,
+            connection_limit: -1,
+            verifier: None,
+            valid_until_us: None,
+        };
+        Roles {
+            version: 0,
+            secret: Bytes::new(),
+            last_oid: LAST_SYSTEM_OID,
+            all: vec![postgres],
+            memberships: Vec::new(),
+            defaults: Vec::new(),
+            login_rules: None,
+            database_limits: BTreeMap::new(),
+        }
+    }
+}
+
+impl fmt::Debug for Roles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Roles").field("version", &self.version).field("all", &self.all).finish_non_exhaustive()
+    }
+}
+
+impl Roles {
+    /// A role by name.
+    pub fn named(&self, name: &str) -> Option<&Role> {
+        self.iter().find(|role| role.name == name)
+    }
+    /// All roles, the predefined roles last.
+    pub fn iter(&self) -> impl Iterator<Item = &Role> {
+        self.all.iter().chain(&*PREDEFINED)
+    }
+    /// A role by oid.
+    pub fn by_oid(&self, oid: u32) -> Option<&Role> {
+        self.iter().find(|role| role.oid == oid)
+    }
+    /// A role's name; the oid of a dropped role.
+    pub fn name_of(&self, oid: u32) -> String {
+        self.by_oid(oid).map_or_else(|| oid.to_string(), |role| role.name.clone())
+    }
+    /// The role has SUPERUSER.
+    pub fn is_superuser(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.superuser)
+    }
+    /// The role has INHERIT.
+    pub fn inherits(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.inherit)
+    }
+    /// The role has CREATEROLE or SUPERUSER.
+    pub fn may_create_roles(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.create_role || role.superuser)
+    }
+    /// The role has CREATEDB or SUPERUSER.
+    pub fn may_create_databases(&self, oid: u32) -> bool {
+        self.by_oid(oid).is_some_and(|role| role.create_db || role.superuser)
+    }
+    /// All memberships, those of `pg_monitor` first.
+    pub fn all_memberships(&self) -> impl Iterator<Item = Membership> {
+        let of_monitor = |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false };
+        [READ_ALL_SETTINGS, READ_ALL_STATS, STAT_SCAN_TABLES]
+            .map(of_monitor)
+            .into_iter()
+            .chain(self.memberships.iter().copied())
+    }
+    /// `member` and its roles at any depth, the nearest first. `inheriting`: a role without INHERIT ends the way.
+    pub fn reached(&self, member: u32, inheriting: bool) -> Vec<u32> {
+        let (mut found, mut at) = (vec![member], 0);
+        while let Some(&member) = found.get(at) {
+            at += 1;
+            for membership in self.all_memberships().filter(|known| known.member == member) {
+                if !found.contains(&membership.role) && (!inheriting || self.inherits(member)) {
+                    found.push(membership.role);
+                }
+            }
+        }
+        found
+    }
+    /// `member` has the admin option on `role`, at any depth.
+    pub fn is_admin(&self, member: u32, role: u32) -> bool {
+        let reached = self.reached(member, false);
+        self.is_superuser(member)
+            || self.memberships.iter().any(|known| known.admin && known.role == role && reached.contains(&known.member))
+    }
+    /// The defaults for a session of a role in a database. The more specific default comes later.
+    pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
+        let applies = |known: &&SettingDefault| {
+            known.role.is_none_or(|of| of == role) && known.database.is_none_or(|of| of == database)
+        };
+        let mut found: Vec<_> = self.defaults.iter().filter(applies).collect();
+        found.sort_by_key(|known| (known.role, known.database));
+        found
+    }
+    /// The connection limit of a database; −1 for no limit.
+    pub fn database_limit(&self, database: u32) -> i32 {
+        self.database_limits.get(&database).copied().unwrap_or(-1)
+    }
+    /// Some role has a password.
+    pub fn has_passwords(&self) -> bool {
+        self.all.iter().any(|role| role.verifier.is_some())
+    }
+    /// Whether a superuser can log in today and any other day.
+    pub fn let_somebody_in(&self) -> bool {
+        let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
+        let can = |role: &Role| role.verifier.is_some() && role.can_login && role.superuser && lasts(role);
+        !self.has_passwords() || self.all.iter().any(can)
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+struct RolesRecord {
+    #[prost(uint64, tag = "1")]
+    version: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    secret: Bytes,
+    #[prost(uint32, tag = "3")]
+    last_oid: u32,
+    #[prost(message, repeated, tag = "4")]
+    all: Vec<Role>,
+    #[prost(message, repeated, tag = "5")]
+    memberships: Vec<Membership>,
+    #[prost(message, repeated, tag = "6")]
+    defaults: Vec<SettingDefault>,
+    #[prost(string, optional, tag = "7")]
+    login_rules: Option<String>,
+    #[prost(btree_map = "uint32, sint32", tag = "8")]
+    database_limits: BTreeMap<u32, i32>,
+}
+
+impl fmt::Debug for RolesRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RolesRecord").finish_non_exhaustive()
+    }
+}
+
+/// All roles as bytes.
+pub fn encode(roles: &Roles) -> Bytes {
+    let Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } = roles.clone();
+    versioned(&RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
+}
+
+/// The reverse; XX001 for bytes that are no roles of this version.
+pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
+    let RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } =
+        record_of(bytes)?;
+    Ok(Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn roles_come_back_and_keep_their_secrets() {
+        let mut roles = Roles { version: 3, secret: Bytes::from_static(b"secret"), ..Roles::default() };
+        roles.all[0].verifier = Some("secret".to_owned());
+        roles.all[0].valid_until_us = Some(-7);
+        assert_eq!(decode(&encode(&roles)).unwrap(), roles);
+        assert!(decode(b"").is_err());
+        assert!(!format!("{roles:?}").contains("secret"));
+    }
+
+    #[test]
+    fn a_password_that_ends_lets_nobody_in_for_good() {
+        let mut roles = Roles::default();
+        assert!(roles.let_somebody_in() && !roles.has_passwords());
+        roles.all[0].verifier = Some(String::new());
+        assert!(roles.let_somebody_in() && roles.has_passwords());
+        roles.all[0].valid_until_us = Some(i64::MAX);
+        assert!(roles.let_somebody_in());
+        roles.all[0].valid_until_us = Some(0);
+        assert!(!roles.let_somebody_in());
+    }
+}

@@ -1,0 +1,348 @@
+//! The system tables: where descriptors live, as rows that transactions read and write.
+//!
+//! ```text
+//!   table 1  descriptors   table id u32              → descriptor (record.rs)
+//!   table 2  names         not used any more; older backups have rows
+//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup
+//!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
+//!   table 5  sequences     sequence id u32           → descriptor (record.rs)
+//!   table 6  values        value id u32              → called u8 ‖ last i64  changed in transactions of their own
+//!   table 7  dropped       storage id u32 ‖ index id u32 → whose                 entries of dropped indexes, see `garbage`
+//!   table 8  advisory      lock name                 → its holders              see `sql::advisory`
+//!   table 9  notifications  number                   → channel and payload      see `sql::notify`
+//!   table 10 table locks   table id u32              → who locks it             see `sql::table_locks`
+//!   table 11 objects       object id u32             → descriptor (object.rs)   views, types, functions …
+//!   table 12 roles         0                         → all of them (role.rs)
+//!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
+//!   table 14 backup holds  id u64                    → the last renewal         see `sql::backup::hold`
+//!   table 15 statistics    storage id u32            → counts, a sample         see `sql::statistics`
+//!   table 16 journal       slot u32                  → a version's records      see `journal`
+//! ```
+//!
+//! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
+//! that, so none of them finds a descriptor changed that it started from, but when a lock was lost: then it is 40001.
+//! Ids come from a transaction of their own: an id that a DDL took and did not publish is never used again.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kv::{Client, CommitOptions, Floor, OnLocked, RowLock, RowLockMode, Txn};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
+};
+
+use crate::{
+    CatalogSnapshot, Sequence,
+    changes::Changes,
+    error::{SqlError, SqlResult, SqlState},
+    garbage,
+    journal::{self, Update, Written},
+    object, record, role,
+    sequence::{Block, Value},
+};
+
+/// The system table of table descriptors.
+pub const DESCRIPTORS: u32 = 1;
+const NAMES: u32 = 2;
+const COUNTERS: u32 = 3;
+pub(super) const GARBAGE: u32 = 4;
+/// The system table of sequence descriptors.
+pub const SEQUENCES: u32 = 5;
+const SEQUENCE_VALUES: u32 = 6;
+pub(super) const DROPPED_INDEXES: u32 = 7;
+/// The system table of object descriptors.
+pub const OBJECTS: u32 = 11;
+pub(super) const ROLES: u32 = 12;
+pub(super) const PROTECTIONS: u32 = 13;
+/// The system table of running backups.
+pub const BACKUP_HOLDS: u32 = 14;
+/// The system table of tables' statistics.
+pub const STATISTICS: u32 = 15;
+pub(super) const JOURNAL: u32 = 16;
+/// The system tables that a backup has. The others are about one cluster, or are made again.
+pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
+
+/// The counter that has the catalog's version.
+pub const CATALOG_VERSION: u32 = 0;
+/// The counter that has the first id which is not reserved.
+pub const NEXT_ID: u32 = 1;
+/// The counter that tells of a restore.
+pub const RESTORED: u32 = 2;
+/// The value of [`NEXT_ID`] during a restore.
+pub const RESTORING: u64 = u64::MAX;
+
+/// The one row of [`ROLES`].
+const ALL_ROLES: u32 = 0;
+
+/// How often a transaction on a counter is tried: each conflict means that another one got through.
+const COUNTER_ATTEMPTS: usize = 200;
+
+/// The key of a record in a system table.
+pub fn id_key(table: u32, id: u32) -> Bytes {
+    let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, table, 0)[..]);
+    key.put_u32(id);
+    key.freeze()
+}
+
+/// XX001.
+pub fn corrupt(what: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
+}
+
+/// The bytes of a stored number; XX001 for another length.
+pub fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
+    bytes.try_into().map_err(|_| corrupt(what))
+}
+
+/// A counter's value, if it was ever set.
+pub async fn counter(txn: &Txn, id: u32) -> SqlResult<Option<u64>> {
+    match txn.get(&id_key(COUNTERS, id)).await? {
+        Some(bytes) => Ok(Some(u64::from_be_bytes(number(&bytes, "a counter")?))),
+        None => Ok(None),
+    }
+}
+
+/// Sets a counter in `txn`.
+pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
+    Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
+}
+
+/// Commits a transaction that is no session's.
+pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
+    txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
+}
+
+/// Makes the counters when there are none. Several gateways may do it at once: one gets through, the others find it done.
+pub async fn bootstrap(client: &Client) -> SqlResult<()> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        if counter(&txn, CATALOG_VERSION).await?.is_some() {
+            return Ok(());
+        }
+        txn.insert(id_key(COUNTERS, CATALOG_VERSION), 1u64.to_be_bytes().to_vec())?;
+        txn.insert(id_key(COUNTERS, NEXT_ID), u64::from(FIRST_USER_TABLE).to_be_bytes().to_vec())?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(()),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::AlreadyExists { .. }) => {}
+            // Unknown: the next round sees whether it happened.
+            Err(kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
+}
+
+/// `count` consecutive table ids that nobody else gets; the first of them. Dense, so that tables meet the founding regions' borders.
+pub(super) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        let first = next_id(&txn).await?;
+        set_counter(&txn, NEXT_ID, u64::from(first) + u64::from(count))?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(first),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
+}
+
+/// The id that the next object gets. 55000 during a restore.
+pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
+    match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
+        RESTORING => Err(SqlError::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "a restore into this cluster has not finished",
+        )
+        .with_hint("Wait for flaredb restore, or run it again.")),
+        next => u32::try_from(next).map_err(|_| corrupt("table ids are used up")),
+    }
+}
+
+/// 55000 during a restore, for a change that needs no id: the end of the restore would undo that change.
+pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
+    next_id(&client.begin().await?).await.map(drop)
+}
+
+/// The catalog as the transaction sees it.
+pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
+    catch_up(txn, &CatalogSnapshot::default()).await
+}
+
+/// The same from an older catalog of all databases.
+pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    Ok(Update::read(txn, known.version).await?.applied_to(known))
+}
+
+/// The catalog at a time of the past; empty before there was one.
+pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
+    match counter(txn, CATALOG_VERSION).await? {
+        Some(_) => load(txn).await,
+        None => Ok(CatalogSnapshot::default()),
+    }
+}
+
+/// The catalog's version.
+pub async fn version(txn: &Txn) -> SqlResult<u64> {
+    version_of(txn.get(&version_key()).await?)
+}
+
+pub(super) fn version_key() -> Bytes {
+    id_key(COUNTERS, CATALOG_VERSION)
+}
+
+pub(super) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
+    Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
+}
+
+/// Writes `changes` in `txn` and returns the version that they will have. Until `txn` ends, other changes of the catalog wait.
+///
+/// `known` is a recent catalog of all databases. `owner` is the gateway that deletes the garbage.
+/// 40001 when another transaction has changed the same objects, 42P07 when a name is taken.
+pub async fn write(
+    (client, txn): (&Client, &Txn),
+    owner: u64,
+    known: &CatalogSnapshot,
+    changes: &Changes,
+) -> SqlResult<u64> {
+    let written = written(changes);
+    let keys =
+        [version_key(), journal::slot(known.version + 1)].into_iter().chain(written.iter().map(|row| row.key.clone()));
+    let newest = version_of(locked(txn, keys.collect()).await?.swap_remove(0))?;
+    if newest == known.version {
+        changes.check(known)?;
+    } else {
+        let catalog = catch_up(&client.begin().await?, known).await?;
+        if catalog.version != newest {
+            return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
+        }
+        changes.check(&catalog)?;
+        locked(txn, vec![journal::slot(newest + 1)]).await?;
+    }
+    set_counter(txn, CATALOG_VERSION, newest + 1)?;
+    journal::write(txn, newest + 1, written)?;
+    changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
+    garbage::put(txn, owner, changes)?;
+    Ok(newest + 1)
+}
+
+/// The rows of the system tables that `changes` write.
+fn written(changes: &Changes) -> Vec<Written> {
+    let row = |table, id, value| Written { key: id_key(table, id), value };
+    let protections = changes.protections.iter().map(|((database, oid), change)| Written {
+        key: [&id_key(PROTECTIONS, *database)[..], &oid.to_be_bytes()].concat().into(),
+        value: change.after.as_deref().map(record::versioned),
+    });
+    (changes.dropped.iter().map(|table| row(DESCRIPTORS, table.id, None)))
+        .chain(changes.dropped_sequences.iter().map(|id| row(SEQUENCES, *id, None)))
+        .chain(changes.dropped_objects.iter().map(|id| row(OBJECTS, *id, None)))
+        .chain(changes.put_objects.iter().map(|new| row(OBJECTS, new.id, Some(object::encode(new)))))
+        .chain(changes.put.iter().map(|new| row(DESCRIPTORS, new.id, Some(record::encode(new)))))
+        .chain(changes.put_sequences.iter().map(|new| row(SEQUENCES, new.id, Some(record::encode_sequence(new)))))
+        .chain(changes.roles.iter().map(|roles| row(ROLES, ALL_ROLES, Some(role::encode(roles)))))
+        .chain(protections)
+        .collect()
+}
+
+/// Locks keys, and reads what is newest there.
+async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+    let lock = RowLock {
+        mode: RowLockMode::Update,
+        on_locked: OnLocked::Wait,
+        absent: true,
+        label: Bytes::from_static(b"a change of the schema"),
+    };
+    Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
+}
+
+/// A sequence as it is now: as the store has it, or as the caller's transaction has changed it. 42P01 when it is gone.
+async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
+    match txn.get(&id_key(SEQUENCES, known.id)).await? {
+        Some(bytes) => {
+            let stored = record::decode_sequence(&bytes)?;
+            Ok(if known.version > stored.version { Sequence::clone(known) } else { stored })
+        }
+        None if !known.published => Ok(Sequence::clone(known)),
+        None => Err(SqlError::undefined_table(&known.name)),
+    }
+}
+
+/// Where a sequence stands.
+pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
+    let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
+        return Ok(sequence.beginning());
+    };
+    let [called, last @ ..] = number::<9>(&bytes, "a sequence's value")?;
+    Ok(Value { last: i64::from_be_bytes(last), called: called != 0 })
+}
+
+fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
+    let mut bytes = BytesMut::with_capacity(9);
+    bytes.put_u8(value.called.into());
+    bytes.put_i64(value.last);
+    Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
+}
+
+/// Takes up to `wanted` values of a sequence, at least one; nobody else gets them, whatever happens to the caller. 2200H at its limit.
+pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlResult<Block> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        let sequence = newest(&txn, sequence).await?;
+        let (block, value) = sequence.advance(sequence_value(&txn, &sequence).await?, wanted)?;
+        put_value(&txn, &sequence, value)?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(block),
+            // Unknown: values that may have been taken are given to nobody.
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
+}
+
+/// Takes back the values behind `used`, unless the sequence has moved on from `reserved`.
+pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    let is_same = newest(&txn, sequence).await?.version == sequence.version;
+    if is_same && sequence_value(&txn, sequence).await? == (Value { last: reserved, called: true }) {
+        put_value(&txn, sequence, Value { last: used, called: true })?;
+        commit(&txn).await?;
+    }
+    Ok(())
+}
+
+/// Says where a sequence stands.
+pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        let sequence = newest(&txn, sequence).await?;
+        put_value(&txn, &sequence, Value { last, called })?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(()),
+            Err(e) if e.is_retryable() => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
+}
+
+/// 42P07.
+pub fn duplicate_relation(name: &str) -> SqlError {
+    SqlError::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
+}
+
+/// All keys of a storage id.
+pub fn rows_of(storage_id: u32) -> KeyRange {
+    proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
+}
+
+/// The index of [`STATISTICS`] that has the summaries.
+pub const SUMMARIES: u32 = 0;
+/// The index of [`STATISTICS`] that has the samples.
+pub const SAMPLES: u32 = 1;
+
+/// The key of a table's summary or sample.
+pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
+    [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()]
+        .concat()
+        .into()
+}

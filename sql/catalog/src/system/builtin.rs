@@ -1,0 +1,181 @@
+//! System tables whose rows the crate `pg` knows, and those of things that FlareDB does not have.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use pg::{ObjectKind, Value};
+
+use super::{
+    PG_CATALOG, made, oids,
+    table::{SystemTable, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, Object,
+    error::SqlResult,
+    names::{self, Group},
+};
+
+/// Those with PostgreSQL's own rows, and rows of objects that users have made.
+const KNOWN: [&str; 20] = [
+    "pg_aggregate",
+    "pg_am",
+    "pg_amop",
+    "pg_amproc",
+    "pg_cast",
+    "pg_conversion",
+    "pg_language",
+    "pg_opclass",
+    "pg_operator",
+    "pg_opfamily",
+    "pg_proc",
+    "pg_range",
+    "pg_trigger",
+    "pg_ts_config",
+    "pg_ts_config_map",
+    "pg_ts_dict",
+    "pg_ts_parser",
+    "pg_ts_template",
+    "pg_type",
+    "pg_shdescription",
+];
+
+/// There is nothing that would be a row of theirs.
+const EMPTY: [&str; 37] = [
+    "pg_event_trigger",
+    "pg_foreign_data_wrapper",
+    "pg_foreign_server",
+    "pg_foreign_table",
+    "pg_ident_file_mappings",
+    "pg_largeobject",
+    "pg_largeobject_metadata",
+    "pg_parameter_acl",
+    "pg_prepared_xacts",
+    "pg_publication",
+    "pg_publication_namespace",
+    "pg_publication_rel",
+    "pg_publication_tables",
+    "pg_replication_origin",
+    "pg_replication_origin_status",
+    "pg_replication_slots",
+    "pg_seclabel",
+    "pg_shdepend",
+    "pg_shseclabel",
+    "pg_stat_progress_analyze",
+    "pg_stat_progress_basebackup",
+    "pg_stat_progress_cluster",
+    "pg_stat_progress_vacuum",
+    "pg_stat_replication",
+    "pg_stat_replication_slots",
+    "pg_stat_subscription",
+    "pg_stat_subscription_stats",
+    "pg_stat_wal_receiver",
+    "pg_statistic",
+    "pg_statistic_ext",
+    "pg_statistic_ext_data",
+    "pg_stats_ext",
+    "pg_stats_ext_exprs",
+    "pg_subscription",
+    "pg_subscription_rel",
+    "pg_transform",
+    "pg_user_mapping",
+];
+
+/// The table of that name.
+pub fn build(snapshot: &CatalogSnapshot, name: &str) -> Option<SystemTable> {
+    if EMPTY.contains(&name) {
+        return Some(SystemTable::of(PG_CATALOG, name));
+    }
+    match name {
+        "pg_rewrite" => Some(rules(snapshot)),
+        _ if KNOWN.contains(&name) => {
+            let mut table = SystemTable::of(PG_CATALOG, name);
+            match all_rows(snapshot, &table, name) {
+                Ok(rows) => table.extend(rows),
+                Err(error) => {
+                    tracing::error!(table = name, %error, "the rows of a system table could not be made");
+                    return None;
+                }
+            }
+            Some(table)
+        }
+        _ => None,
+    }
+}
+
+/// The kinds of objects that extensions are made of.
+pub const ROUTINES_AND_TYPES: [ObjectKind; 4] =
+    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
+
+fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    let (mut groups, kinds) = match name {
+        "pg_trigger" => (Vec::new(), &[ObjectKind::Trigger][..]),
+        "pg_type" => {
+            let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
+            (names::groups(tables.into_iter(), snapshot)?, &[ObjectKind::Type, ObjectKind::View][..])
+        }
+        "pg_am" | "pg_language" | "pg_conversion" | "pg_shdescription" => (Vec::new(), &[][..]),
+        _ => (Vec::new(), &ROUTINES_AND_TYPES[..]),
+    };
+    for kind in kinds {
+        groups.extend(names::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
+    }
+    let mut rows = own_rows(table, name)?;
+    rows.extend(rows_of(&groups, table, name)?);
+    Ok(rows)
+}
+
+/// The rows that every database has in one of PostgreSQL's own tables.
+pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    read(&Arc::new(pg::Names::new()), table, name, false)
+}
+
+/// The rows about the members of groups, by the oids in their first column.
+pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
+    let (mut all, oid) = (Vec::new(), |row: &Vec<Value>| row[0].as_oid().unwrap_or_default());
+    for Group { ids, kept } in groups {
+        let is_member = |oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid)).is_some_and(|id| ids.contains(&id));
+        let rows = kept.rows(name, || read(&kept.names, table, name, true))?;
+        all.extend(rows.iter().filter(|row| is_member(oid(row))).cloned());
+    }
+    all.sort_by_key(oid);
+    Ok(all)
+}
+
+fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+    let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
+    // Expressions stand there as `pg_get_expr` shows them.
+    if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
+        for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
+            row[stored] = row[shown].clone();
+        }
+    }
+    Ok(rows)
+}
+
+/// Those by which views are their queries, and those that change statements.
+fn rules(snapshot: &CatalogSnapshot) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
+    let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
+    for view in snapshot.objects().filter(has_query) {
+        rows.push(&[
+            ("oid", oid(oids::rule(view.id))),
+            ("rulename", text("_RETURN")),
+            ("ev_class", oid(view.rule_of.map_or_else(|| oids::view(view.id), oids::of))),
+            ("ev_type", text("1")),
+            ("ev_enabled", text("O")),
+            ("is_instead", truth(true)),
+            ("ev_qual", text("<>")),
+        ]);
+    }
+    for rule in made::rules(snapshot) {
+        rows.push(&[
+            ("oid", oid(rule.oid)),
+            ("rulename", text(&rule.name)),
+            ("ev_class", oid(rule.relation)),
+            ("ev_type", text(rule.event.to_string())),
+            ("ev_enabled", text("O")),
+            ("is_instead", truth(rule.instead)),
+            ("ev_qual", text("<>")),
+        ]);
+    }
+    rows
+}

@@ -1,0 +1,494 @@
+//! Functions that answer from the catalog: names, definitions and privileges of objects.
+
+use std::sync::Arc;
+
+use pg::{ObjectKind, Shown, ShownIndex};
+
+use super::{
+    PG_CATALOG,
+    columns::FORMS,
+    inquiry,
+    made::{self, Description},
+    oids,
+};
+use crate::{
+    CatalogSnapshot, Object, Sequence, TableDescriptor,
+    annotation::Topic,
+    descriptor::{IndexColumn, IndexDescriptor, SpecialIndex},
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    names,
+    sequence::Owner,
+    types::{Datum, NO_TYPE_MOD, PgType},
+};
+
+/// PostgreSQL's number for UTF8 in `pg_database.encoding`.
+pub const UTF8_ENCODING: i64 = 6;
+
+/// UPDATE, INSERT and DELETE, as `pg_relation_is_updatable` writes them.
+const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
+
+/// The snapshot that a statement was planned against.
+#[derive(Clone, Debug)]
+pub struct Names(Arc<CatalogSnapshot>);
+
+/// What a function gives for arguments of which none is NULL.
+type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
+
+/// All of them. Those about privileges are in [`inquiry`].
+const FUNCTIONS: &[(&str, Body)] = &[
+    ("col_description", |names, a| Ok(names.comment(&a[0], a[1].as_i64().unwrap_or(0), None))),
+    ("obj_description", |names, a| Ok(names.comment(&a[0], 0, a.get(1)))),
+    ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
+    ("pg_column_is_updatable", |names, a| Ok(Datum::Bool(names.table_of(&a[0]).is_some()))),
+    ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
+    ("pg_encoding_to_char", |_, a| Ok(Datum::text(if a[0].as_i64() == Some(UTF8_ENCODING) { "UTF8" } else { "" }))),
+    ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_get_constraintdef", |names, a| match number(&a[0]).and_then(pg::oids::object_of) {
+        // Of a domain.
+        Some(_) => shown(&names.0, Shown::Constraint, a),
+        None => Ok(names.constraint_definition(&a[0], a.get(1))),
+    }),
+    ("pg_get_expr", |names, a| Ok(Datum::text(names.shown_expression(text(&a[0]), a.get(2))))),
+    ("pg_get_function_arg_default", |names, a| {
+        let schemas = names.schemas();
+        let object = number(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
+        let (Some(object), Some(number)) = (object, a[1].as_i64()) else { return Ok(Datum::Null) };
+        let oid = oids::view(object.id);
+        let default = names::about(object.id, &names.0)?.default_of_argument(oid, number as i32, &schemas)?;
+        Ok(default.map_or(Datum::Null, Datum::text))
+    }),
+    ("pg_get_function_arguments", |names, a| shown(&names.0, Shown::Arguments, a)),
+    ("pg_get_function_identity_arguments", |names, a| shown(&names.0, Shown::IdentityArguments, a)),
+    ("pg_get_function_result", |names, a| shown(&names.0, Shown::Result, a)),
+    ("pg_get_function_sqlbody", |names, a| shown(&names.0, Shown::SqlBody, a)),
+    ("pg_get_functiondef", |names, a| shown(&names.0, Shown::Function, a)),
+    ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1)))),
+    ("pg_get_partition_constraintdef", |names, a| {
+        let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
+        Ok(partition.map_or(Datum::Null, |partition| Datum::text(partition.constraint.as_str())))
+    }),
+    ("pg_get_partkeydef", |names, a| {
+        let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
+        Ok(key.map_or(Datum::Null, |key| Datum::text(key.as_str())))
+    }),
+    ("pg_get_ruledef", |names, a| shown(&names.0, Shown::Rule, a)),
+    ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
+    ("pg_get_triggerdef", |names, a| shown(&names.0, Shown::Trigger, a)),
+    ("pg_get_userbyid", |names, a| {
+        let oid = number(&a[0]).unwrap_or(0);
+        Ok(Datum::text(
+            names.0.roles().by_oid(oid).map_or_else(|| format!("unknown (OID={oid})"), |role| role.name.clone()),
+        ))
+    }),
+    ("pg_get_viewdef", |names, a| match &a[0] {
+        Datum::Text(name) => {
+            let view = Datum::Oid(oids::relation(&names.0, name.as_str())?);
+            shown(&names.0, Shown::View, &[&[view], &a[1..]].concat())
+        }
+        _ => shown(&names.0, Shown::View, a),
+    }),
+    ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
+    ("pg_is_other_temp_schema", |names, a| {
+        let others = oids::temporary_schemas(&names.0).into_iter().filter(|schema| *schema != names.own_temporary());
+        Ok(Datum::Bool(others.into_iter().any(|schema| Some(oids::temporary(schema)) == number(&a[0]))))
+    }),
+    ("pg_my_temp_schema", |names, _| {
+        let own = Some(names.own_temporary()).filter(|schema| !schema.is_empty());
+        Ok(Datum::Oid(own.map_or(0, oids::temporary)))
+    }),
+    ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_relation_filenode", |names, a| {
+        Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
+    }),
+    ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
+    ("pg_relation_is_updatable", |names, a| {
+        Ok(Datum::Int4(if names.table_of(&a[0]).is_some() { ALL_CHANGES } else { 0 }))
+    }),
+    ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
+    ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
+    ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("shobj_description", |_, _| Ok(Datum::Null)),
+];
+
+/// What the function of that name gives; `None` where it is none of these.
+pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
+    let names = Names(Arc::clone(snapshot));
+    if name == "format_type" {
+        return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
+    }
+    let is = |known: &str| known.strip_suffix('*').map_or(known == name, |begin| name.starts_with(begin));
+    let Some((_, body)) = FUNCTIONS.iter().find(|(known, _)| is(known)) else {
+        return inquiry::call(name, snapshot, arguments);
+    };
+    Some(if arguments.iter().any(Datum::is_null) { Ok(Datum::Null) } else { body(&names, arguments) })
+}
+
+fn text(datum: &Datum) -> &str {
+    match datum {
+        Datum::Text(text) => text.as_str(),
+        _ => "",
+    }
+}
+
+fn is_true(datum: Option<&Datum>) -> bool {
+    matches!(datum, Some(Datum::Bool(true)))
+}
+
+/// A type's name with its modifier.
+fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
+    let Some(oid) = number(oid) else { return Datum::Null };
+    let type_mod = type_mod.as_i64().and_then(|value| i32::try_from(value).ok()).unwrap_or(NO_TYPE_MOD);
+    if oid == 0 {
+        return Datum::text("-");
+    }
+    let named = |pg_type: PgType| match type_mod {
+        NO_TYPE_MOD => pg_type.sql_name().to_owned(),
+        type_mod => pg::io::shown_with(oid, type_mod),
+    };
+    Datum::text(PgType::from_oid(oid).map_or_else(|| "???".to_owned(), named))
+}
+
+fn number(datum: &Datum) -> Option<u32> {
+    datum.as_i64().and_then(|value| u32::try_from(value).ok())
+}
+
+/// What the crate `pg` shows of a view, function or trigger. The arguments are its oid, or its name, and whether it is shown prettily.
+pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> SqlResult<Datum> {
+    let function = |name: &str| {
+        let parts = oids::split_name(name);
+        let mut functions = snapshot.of_kind(ObjectKind::Function);
+        functions.find(|function| parts.last() == Some(&function.name)).map(|function| oids::view(function.id))
+    };
+    let oid = match arguments {
+        [Datum::Text(name), ..] => function(name.as_str()),
+        [oid, ..] => number(oid),
+        [] => None,
+    };
+    let Some(oid) = oid else { return Ok(Datum::Null) };
+    if what == Shown::View
+        && let Some(query) = pg::oids::id_of(oid).and_then(|id| snapshot.query_of(id))
+    {
+        return shown(snapshot, what, &[&[Datum::Oid(oids::view(query.id))], &arguments[1..]].concat());
+    }
+    let object = pg::oids::object_of(oid).and_then(|id| snapshot.object(id));
+    if what == Shown::View && object.is_none() {
+        return Ok(pg::Names::query_of_system_view(oid)?.map_or(Datum::Null, Datum::text));
+    }
+    let names = object.map_or_else(|| Ok(Arc::new(pg::Names::new())), |object| names::about(object.id, snapshot))?;
+    let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
+    let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
+    match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
+        (Err(error), Some(rule)) if what == Shown::Rule && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
+            rule_as_said(snapshot, rule).map(Datum::text)
+        }
+        (shown, _) => Ok(shown?.map_or(Datum::Null, Datum::text)),
+    }
+}
+
+/// The statements of a rule, with the schemas that the search path lacks.
+fn rule_as_said(snapshot: &CatalogSnapshot, rule: &Object) -> SqlResult<String> {
+    let tables = rule
+        .tables
+        .iter()
+        .filter_map(|id| snapshot.by_id(*id))
+        .map(|table| (ObjectKind::View, &*table.schema, &*table.name));
+    let objects =
+        rule.objects.iter().filter_map(|id| snapshot.object(*id)).map(|part| (part.kind, &*part.schema, &*part.name));
+    let hidden =
+        tables.chain(objects).filter(|(_, schema, _)| snapshot.searched().schemas().all(|known| known != *schema));
+    let said = rule.statements.iter().filter(|text| !pg::definitions::is_comment(text));
+    Ok(pg::definitions::with_schemas(
+        &Vec::from_iter(said.map(|text| format!("{text};"))).join("\n"),
+        &Vec::from_iter(hidden),
+    )?)
+}
+
+/// The id of the table, index, sequence or constraint with that oid.
+fn id_of(datum: &Datum) -> Option<u32> {
+    number(datum).and_then(pg::oids::id_of)
+}
+
+impl Names {
+    /// The comment on an object, or on its column of that number.
+    fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> Datum {
+        let class = match catalog {
+            None => None,
+            Some(Datum::Text(name)) => {
+                let Some(known) = pg::relations::named("pg_catalog", name.as_str()) else { return Datum::Null };
+                Some(known.oid)
+            }
+            Some(_) => return Datum::Null,
+        };
+        let object = number(oid);
+        let is_it = |Description { subject: said, .. }: &Description| {
+            Some(said.oid) == object
+                && i64::from(said.column) == column
+                && class.is_none_or(|class| class == said.class)
+        };
+        let said = made::descriptions(&self.0, object).into_iter().find(is_it).map(|said| said.text);
+        let said = said.or_else(|| made::builtin_description(object?, class, column));
+        said.map_or(Datum::Null, Datum::text)
+    }
+    /// Those of this snapshot.
+    pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {
+        Names(Arc::clone(snapshot))
+    }
+
+    /// The schema of the session's temporary relations; empty while it has none.
+    fn own_temporary(&self) -> &str {
+        &self.0.searched().temporary
+    }
+
+    fn schemas(&self) -> Vec<String> {
+        self.0.searched().schemas().map(ToOwned::to_owned).collect()
+    }
+
+    /// Relations of the schema are found without it.
+    fn finds(&self, schema: &str) -> bool {
+        self.0.searched().schemas().any(|searched| searched == schema)
+    }
+
+    /// A column's default. Its sequence is named without the schema when the search path finds it.
+    fn shown_expression(&self, expression: &str, pretty: Option<&Datum>) -> String {
+        let (plain, short) = expression.split_once(FORMS).unwrap_or((expression, expression));
+        let expression = if is_true(pretty) { short } else { plain };
+        const BEGIN: &str = "nextval('";
+        let named = expression.strip_prefix(BEGIN).and_then(|rest| {
+            let parts = oids::split_name(rest.strip_suffix("'::regclass)")?);
+            let [schema, name] = parts.as_slice() else { return None };
+            self.finds(schema).then(|| format!("{BEGIN}{}'::regclass)", quoted(name)))
+        });
+        named.unwrap_or_else(|| expression.to_owned())
+    }
+
+    fn table_of(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
+        self.0.by_id(id_of(datum)?)
+    }
+
+    /// The table that the oid of a table, an index or a constraint belongs to.
+    fn holder(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
+        self.0.table_with(number(datum)?)
+    }
+
+    fn key_of(&self, datum: &Datum, id_of: fn(&TableDescriptor) -> u32) -> Option<&Arc<TableDescriptor>> {
+        let id = number(datum)?;
+        self.0.table_with(id).filter(|table| table.primary_key.is_some() && id_of(table) == id)
+    }
+
+    /// A function, type or operator class is found without its schema: PostgreSQL's always is.
+    fn finds_object(&self, datum: &Datum) -> bool {
+        let object = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        object.is_none_or(|object| self.finds(&object.schema))
+    }
+
+    /// The relation is found without its schema.
+    fn is_visible(&self, datum: &Datum) -> bool {
+        let relation = self.holder(datum);
+        let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let schema = match (relation, self.sequence_of(datum), view) {
+            (Some(table), ..) => &table.schema,
+            (_, Some(sequence), _) => &sequence.schema,
+            (.., Some(view)) => &view.schema,
+            _ => {
+                let system = pg::relations::all().iter().find(|known| Some(known.oid) == number(datum));
+                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema));
+            }
+        };
+        self.0.searched().schemas().any(|searched| searched == schema)
+    }
+
+    /// `format_type`: a type's name with its modifier, as it can be written here.
+    pub fn type_name(&self, datum: &Datum, type_mod: &Datum) -> Datum {
+        let own = number(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
+        let Some((oid, object)) = own else { return format_type(datum, type_mod) };
+        let visible = self.0.searched().schemas().any(|searched| searched == object.schema);
+        let schema = if visible { String::new() } else { format!("{}.", quoted(&object.schema)) };
+        let array = if pg::types::is_array(oid) { "[]" } else { "" };
+        let name = if pg::types::is_multirange(oid) { object.others.first() } else { None };
+        let modifier = number(type_mod).map_or_else(String::new, |number| format!("({number})"));
+        Datum::text(format!("{schema}{}{modifier}{array}", quoted(name.unwrap_or(&object.name))))
+    }
+
+    fn index_of(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
+        let id = id_of(datum)?;
+        self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
+    }
+
+    /// Keys and definition of an index over expressions or of some rows.
+    fn special_index(&self, datum: &Datum) -> Option<(Vec<String>, String)> {
+        let id = id_of(datum)?;
+        let mut special = self
+            .holder(datum)
+            .into_iter()
+            .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
+        let (table, index) = special.find(|(_, index)| index.id == id)?;
+        let shown = special_definition(&self.0, table, index);
+        Some((shown.columns, shown.definition))
+    }
+
+    fn sequence_of(&self, datum: &Datum) -> Option<&Sequence> {
+        self.0.sequence(id_of(datum)?)
+    }
+
+    fn constraint_definition(&self, datum: &Datum, pretty: Option<&Datum>) -> Datum {
+        if let Some(table) = self.key_of(datum, oids::primary_constraint) {
+            return Datum::text(primary_key_definition(table));
+        }
+        let check = self
+            .holder(datum)
+            .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
+        if let Some((table, check)) = check {
+            let schemas = self.schemas();
+            let names = names::of_table(table, &self.0);
+            let shown = names.and_then(|names| Ok(names.shown_check(table.id, &check.expr, &schemas)?));
+            let shown = match shown {
+                Ok(shown) if is_true(pretty) => shown.pretty,
+                Ok(shown) => shown.plain,
+                Err(_) => format!("({})", check.expr),
+            };
+            let (no_inherit, not_valid) =
+                (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
+            return Datum::text(format!("CHECK ({shown}){no_inherit}{not_valid}"));
+        }
+        if let Some(definition) = self.foreign_key_definition(datum) {
+            return definition;
+        }
+        let unique = self.holder(datum).and_then(|table| {
+            let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == number(datum);
+            table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
+        });
+        unique.map_or(Datum::Null, |(table, index)| Datum::text(unique_definition(table, index)))
+    }
+
+    fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
+        let id = id_of(datum)?;
+        let found = |table: &Arc<TableDescriptor>| {
+            Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
+        };
+        let (child, key) = self.holder(datum).and_then(found)?;
+        let parent = self.0.by_id(key.parent)?;
+        Some(Datum::text(key.definition(&child, parent, !self.finds(&parent.schema))))
+    }
+
+    /// The whole index, or with a column number that column's name.
+    fn index_definition(&self, datum: &Datum, column: Option<&Datum>) -> Datum {
+        let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
+            (Some(table), _) => (key_columns(table), primary_index_definition(table)),
+            (None, Some((table, index))) => {
+                let name = |column: &IndexColumn| quoted(&table.columns[column.at].name);
+                (index.columns.iter().map(name).collect(), index_definition(table, index))
+            }
+            (None, None) => match self.special_index(datum) {
+                Some(special) => special,
+                None => return Datum::Null,
+            },
+        };
+        match column.and_then(Datum::as_i64) {
+            Some(at) if at > 0 => columns.get(at as usize - 1).map_or(Datum::Null, |name| Datum::text(name.as_str())),
+            _ => Datum::text(definition),
+        }
+    }
+
+    fn serial_sequence(&self, table: &Datum, column: &Datum) -> SqlResult<Datum> {
+        let (Datum::Text(table), Datum::Text(column)) = (table, column) else { return Ok(Datum::Null) };
+        let found = pg::oids::id_of(oids::relation(&self.0, table.as_str())?).and_then(|id| self.0.by_id(id));
+        let found = found.ok_or_else(|| {
+            SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.as_str()))
+        })?;
+        let at =
+            found.position(column.as_str()).ok_or_else(|| SqlError::undefined_column(column.as_str(), &found.name))?;
+        let owner = Owner { table: found.id, column: found.columns[at].id };
+        let owned = self.0.sequences().find(|sequence| sequence.owner == Some(owner));
+        Ok(owned.map_or(Datum::Null, |sequence| {
+            Datum::text(format!("{}.{}", quoted(&sequence.schema), quoted(&sequence.name)))
+        }))
+    }
+}
+
+fn key_columns(table: &TableDescriptor) -> Vec<String> {
+    table.key.iter().map(|at| quoted(&table.columns[*at].name)).collect()
+}
+
+/// A primary key as CREATE TABLE says it.
+pub fn primary_key_definition(table: &TableDescriptor) -> String {
+    format!("PRIMARY KEY ({})", key_columns(table).join(", "))
+}
+
+/// The same of a constraint that an index keeps.
+pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
+    let columns = index.columns.iter().map(|column| quoted(&table.columns[column.at].name));
+    let kind = match (index.primary, index.nulls_distinct) {
+        (true, _) => "PRIMARY KEY",
+        (false, true) => "UNIQUE",
+        (false, false) => "UNIQUE NULLS NOT DISTINCT",
+    };
+    format!("{kind} ({}){}", columns.collect::<Vec<_>>().join(", "), index.deferral.words())
+}
+
+/// The CREATE INDEX that would make a primary key's index.
+pub fn primary_index_definition(table: &TableDescriptor) -> String {
+    definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), "")
+}
+
+/// An index over expressions, of some rows or of another kind than btree, as PostgreSQL shows it.
+pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
+    let definition = index.statement(table);
+    let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
+    let shown =
+        names::of_table(table, snapshot).and_then(|names| Ok(names.shown_index(&index.name, &definition, &schemas)?));
+    shown.unwrap_or_else(|error: SqlError| {
+        // The engine behind the door knows btree and hash.
+        if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED && definition.contains(" USING btree ") {
+            tracing::error!(index = index.name, %error, "an index could not be shown as PostgreSQL does");
+        }
+        let columns = index.keys.iter().map(|key| key.expr.clone()).collect();
+        let classes = snapshot.of_kind(ObjectKind::OperatorClass);
+        let definition = classes.filter(|class| schemas.contains(&class.schema)).fold(definition, |text, class| {
+            let name = quoted(&class.name);
+            text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
+        });
+        ShownIndex { definition, columns, expressions: None, predicate: None }
+    })
+}
+
+/// What stands behind the key of an index.
+pub fn order_words(descending: bool, nulls_first: bool) -> &'static str {
+    match (descending, nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    }
+}
+
+/// The CREATE INDEX that makes an index.
+pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
+    let mut classes = table.annotations(Topic::OperatorClasses, index.id);
+    let column = |column: &IndexColumn| {
+        let name = format!("{} {}", quoted(&table.columns[column.at].name), classes.next().unwrap_or_default());
+        format!("{}{}", name.trim_end(), order_words(column.descending, column.nulls_first))
+    };
+    let columns: Vec<String> = index.columns.iter().map(column).collect();
+    let parameters = table.annotations(Topic::Parameters, index.id).filter_map(|said| said.split_once('='));
+    let parameters =
+        Vec::from_iter(parameters.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
+    let parameters = if parameters.is_empty() { String::new() } else { format!(" WITH ({})", parameters.join(", ")) };
+    let included: Vec<_> = index.included.iter().map(|at| quoted(&table.columns[*at].name)).collect();
+    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
+    let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
+    definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
+}
+
+fn definition(table: &TableDescriptor, unique: bool, name: &str, columns: &[String], end: &str) -> String {
+    format!(
+        "CREATE {}INDEX {} ON {}{}.{} USING btree ({}){end}",
+        if unique { "UNIQUE " } else { "" },
+        quoted(name),
+        // Each partition has its own, which says so itself.
+        if table.family.partitioned_by.is_some() { "ONLY " } else { "" },
+        quoted(&table.schema),
+        quoted(&table.name),
+        columns.join(", ")
+    )
+}

@@ -1,0 +1,574 @@
+//! PostgreSQL's types: the table of them with PostgreSQL's oids, their values, and how these go in and out.
+//!
+//! ```text
+//!   text / binary of the wire ──parse/receive──▶ Datum ──format/send──▶ text / binary of the wire
+//!                                               ▲  │
+//!                            arrow::datum_at ───┘  └──▶ arrow::ColumnBuilder
+//! ```
+//!
+//! [`ColumnType`] is a type with its modifier: `varchar(10)`, `numeric(8,2)`. [`Datum`] is one value. All text
+//! and binary forms, and the SQLSTATEs of what is refused, are PostgreSQL 15's.
+//!
+//! Types without a representation here are [`opaque`]: the crate `pg` knows their values.
+//!
+//! Not here: casts between types that SQL expressions ask for (see `keyplan` and `query`), collations
+//! (everything compares by bytes, as PostgreSQL's "C"), composite types (0A000).
+
+pub mod arrow;
+pub mod binary;
+pub mod datetime;
+pub mod datum;
+pub mod float;
+pub mod numeric;
+pub mod opaque;
+pub mod text;
+pub mod values;
+
+pub use datum::{Datum, Text};
+pub use numeric::Decimal;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use crate::{
+    error::{SqlError, SqlResult, SqlState},
+    learned,
+};
+
+/// Text or binary, as the Bind message says per column.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// What people read.
+    #[default]
+    Text,
+    /// Network byte order, as PostgreSQL's send and receive functions.
+    Binary,
+}
+
+impl Format {
+    /// From the wire's format code.
+    pub fn from_code(code: i16) -> SqlResult<Self> {
+        match code {
+            0 => Ok(Format::Text),
+            1 => Ok(Format::Binary),
+            other => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unsupported format code: {other}"))),
+        }
+    }
+    /// The wire's format code.
+    pub fn code(self) -> i16 {
+        match self {
+            Format::Text => 0,
+            Format::Binary => 1,
+        }
+    }
+}
+
+/// A type, without its modifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum PgType {
+    /// boolean
+    Bool,
+    /// smallint
+    Int2,
+    /// integer
+    Int4,
+    /// bigint
+    Int8,
+    /// real
+    Float4,
+    /// double precision
+    Float8,
+    /// numeric; at most 38 digits
+    Numeric,
+    /// text
+    Text,
+    /// character varying
+    Varchar,
+    /// character, blank-padded
+    Bpchar,
+    /// name: an identifier, at most 63 bytes
+    Name,
+    /// "char": one byte
+    Char,
+    /// bytea
+    Bytea,
+    /// date
+    Date,
+    /// timestamp without time zone
+    Timestamp,
+    /// timestamp with time zone
+    TimestampTz,
+    /// uuid
+    Uuid,
+    /// oid
+    Oid,
+    /// regclass: an oid that is shown as a relation's name
+    Regclass,
+    /// regtype: an oid that is shown as a type's name
+    Regtype,
+    /// a literal or parameter whose type nothing has fixed yet
+    Unknown,
+    /// no value at all
+    Void,
+    /// json: what functions give; it is not stored and not read
+    Json,
+    /// boolean[]
+    BoolArray,
+    /// smallint[]
+    Int2Array,
+    /// integer[]
+    Int4Array,
+    /// bigint[]
+    Int8Array,
+    /// real[]
+    Float4Array,
+    /// double precision[]
+    Float8Array,
+    /// numeric[]
+    NumericArray,
+    /// text[]
+    TextArray,
+    /// character varying[]
+    VarcharArray,
+    /// character[]
+    BpcharArray,
+    /// name[]
+    NameArray,
+    /// "char"[]
+    CharArray,
+    /// bytea[]
+    ByteaArray,
+    /// date[]
+    DateArray,
+    /// timestamp without time zone[]
+    TimestampArray,
+    /// timestamp with time zone[]
+    TimestampTzArray,
+    /// uuid[]
+    UuidArray,
+    /// oid[]
+    OidArray,
+    /// regclass[]
+    RegclassArray,
+    /// regtype[]
+    RegtypeArray,
+    /// json[]
+    JsonArray,
+    /// Any other type of PostgreSQL's, by its oid: see [`opaque`].
+    Other(u32),
+}
+
+/// What PostgreSQL's `pg_type` says about a type.
+#[derive(Clone, Copy, Debug)]
+pub struct TypeRow {
+    /// The type.
+    pub pg_type: PgType,
+    /// `pg_type.oid`.
+    pub oid: u32,
+    /// Oid of the type's array type.
+    pub array_oid: u32,
+    /// `pg_type.typname`.
+    pub name: &'static str,
+    /// The name `format_type` shows.
+    pub sql_name: &'static str,
+    /// `pg_type.typlen`: bytes, −1 for variable, −2 for a C string.
+    pub len: i16,
+    /// `pg_type.typcategory`.
+    pub category: char,
+}
+
+const fn row(
+    pg_type: PgType,
+    oid: u32,
+    array_oid: u32,
+    name: &'static str,
+    sql_name: &'static str,
+    len: i16,
+    category: char,
+) -> TypeRow {
+    TypeRow { pg_type, oid, array_oid, name, sql_name, len, category }
+}
+
+const fn array_row(pg_type: PgType, oid: u32, name: &'static str, sql_name: &'static str) -> TypeRow {
+    row(pg_type, oid, 0, name, sql_name, -1, 'A')
+}
+
+/// The other types of PostgreSQL 15, from the crate `pg`.
+static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
+    let other = |row: &&pg::types::TypeRow| TYPES.iter().all(|known| known.oid != row.oid);
+    let row = |row: &'static pg::types::TypeRow| TypeRow {
+        pg_type: PgType::Other(row.oid),
+        oid: row.oid,
+        array_oid: row.array,
+        name: row.name,
+        sql_name: pg::types::shown(row.oid).leak(),
+        len: row.len,
+        category: char::from(row.category),
+    };
+    pg::types::all().filter(other).map(|found| (found.oid, row(found))).collect()
+});
+/// For an oid that no type has; [`PgType::from_oid`] makes none of these.
+const UNDEFINED: TypeRow = row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
+
+/// The types with a representation here, with PostgreSQL's oids, in the order of [`PgType`].
+pub const TYPES: [TypeRow; 44] = [
+    row(PgType::Bool, 16, 1000, "bool", "boolean", 1, 'B'),
+    row(PgType::Int2, 21, 1005, "int2", "smallint", 2, 'N'),
+    row(PgType::Int4, 23, 1007, "int4", "integer", 4, 'N'),
+    row(PgType::Int8, 20, 1016, "int8", "bigint", 8, 'N'),
+    row(PgType::Float4, 700, 1021, "float4", "real", 4, 'N'),
+    row(PgType::Float8, 701, 1022, "float8", "double precision", 8, 'N'),
+    row(PgType::Numeric, 1700, 1231, "numeric", "numeric", -1, 'N'),
+    row(PgType::Text, 25, 1009, "text", "text", -1, 'S'),
+    row(PgType::Varchar, 1043, 1015, "varchar", "character varying", -1, 'S'),
+    row(PgType::Bpchar, 1042, 1014, "bpchar", "character", -1, 'S'),
+    row(PgType::Name, 19, 1003, "name", "name", 64, 'S'),
+    row(PgType::Char, 18, 1002, "char", "\"char\"", 1, 'Z'),
+    row(PgType::Bytea, 17, 1001, "bytea", "bytea", -1, 'U'),
+    row(PgType::Date, 1082, 1182, "date", "date", 4, 'D'),
+    row(PgType::Timestamp, 1114, 1115, "timestamp", "timestamp without time zone", 8, 'D'),
+    row(PgType::TimestampTz, 1184, 1185, "timestamptz", "timestamp with time zone", 8, 'D'),
+    row(PgType::Uuid, 2950, 2951, "uuid", "uuid", 16, 'U'),
+    row(PgType::Oid, 26, 1028, "oid", "oid", 4, 'N'),
+    row(PgType::Regclass, 2205, 2210, "regclass", "regclass", 4, 'N'),
+    row(PgType::Regtype, 2206, 2211, "regtype", "regtype", 4, 'N'),
+    row(PgType::Unknown, 705, 0, "unknown", "unknown", -2, 'X'),
+    row(PgType::Void, 2278, 0, "void", "void", 4, 'P'),
+    row(PgType::Json, 114, 199, "json", "json", -1, 'U'),
+    array_row(PgType::BoolArray, 1000, "_bool", "boolean[]"),
+    array_row(PgType::Int2Array, 1005, "_int2", "smallint[]"),
+    array_row(PgType::Int4Array, 1007, "_int4", "integer[]"),
+    array_row(PgType::Int8Array, 1016, "_int8", "bigint[]"),
+    array_row(PgType::Float4Array, 1021, "_float4", "real[]"),
+    array_row(PgType::Float8Array, 1022, "_float8", "double precision[]"),
+    array_row(PgType::NumericArray, 1231, "_numeric", "numeric[]"),
+    array_row(PgType::TextArray, 1009, "_text", "text[]"),
+    array_row(PgType::VarcharArray, 1015, "_varchar", "character varying[]"),
+    array_row(PgType::BpcharArray, 1014, "_bpchar", "character[]"),
+    array_row(PgType::NameArray, 1003, "_name", "name[]"),
+    array_row(PgType::CharArray, 1002, "_char", "\"char\"[]"),
+    array_row(PgType::ByteaArray, 1001, "_bytea", "bytea[]"),
+    array_row(PgType::DateArray, 1182, "_date", "date[]"),
+    array_row(PgType::TimestampArray, 1115, "_timestamp", "timestamp without time zone[]"),
+    array_row(PgType::TimestampTzArray, 1185, "_timestamptz", "timestamp with time zone[]"),
+    array_row(PgType::UuidArray, 2951, "_uuid", "uuid[]"),
+    array_row(PgType::OidArray, 1028, "_oid", "oid[]"),
+    array_row(PgType::RegclassArray, 2210, "_regclass", "regclass[]"),
+    array_row(PgType::RegtypeArray, 2211, "_regtype", "regtype[]"),
+    array_row(PgType::JsonArray, 199, "_json", "json[]"),
+];
+
+impl PgType {
+    /// The type below a domain; any other type itself.
+    pub fn below_domains(self) -> PgType {
+        PgType::from_oid(pg::types::below_domains(self.oid(), NO_TYPE_MOD).0).unwrap_or(self)
+    }
+
+    /// Its row in `pg_type`.
+    pub fn row(self) -> &'static TypeRow {
+        match self {
+            PgType::Other(oid) => OTHERS.get(&oid).or_else(|| learned::row(oid)).unwrap_or(&UNDEFINED),
+            known => TYPES.iter().find(|row| row.pg_type == known).unwrap_or(&UNDEFINED),
+        }
+    }
+    /// PostgreSQL's oid.
+    pub fn oid(self) -> u32 {
+        match self {
+            PgType::Other(oid) => oid,
+            known => known.row().oid,
+        }
+    }
+    /// The name `format_type` shows, e.g. `character varying`.
+    pub fn sql_name(self) -> &'static str {
+        self.row().sql_name
+    }
+    /// The type of an oid; 0 ("not said") is unknown.
+    pub fn from_oid(oid: u32) -> Option<PgType> {
+        if oid == 0 {
+            return Some(PgType::Unknown);
+        }
+        let known = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
+        known.map(|row| row.pg_type).or_else(|| pg::oids::object_of(oid).map(|_| PgType::Other(oid)))
+    }
+    /// All types, those without a representation here last.
+    pub fn all() -> impl Iterator<Item = &'static TypeRow> {
+        TYPES.iter().chain(OTHERS.values())
+    }
+    /// It has a representation here: expressions of `eval` and of DataFusion compute with its values.
+    pub fn is_known(self) -> bool {
+        !matches!(self, PgType::Other(_) | PgType::Json | PgType::Char) && !self.is_array()
+    }
+    /// The type of this type's arrays; `None` for arrays and pseudo-types.
+    pub fn array(self) -> Option<PgType> {
+        Some(self.row().array_oid).filter(|oid| *oid != 0).and_then(PgType::from_oid)
+    }
+    /// The type of an array's elements; `None` for what is no array.
+    pub fn element(self) -> Option<PgType> {
+        if !self.is_array() {
+            return None;
+        }
+        let oid = self.oid();
+        PgType::all().find(|row| row.array_oid == oid).map(|row| row.pg_type)
+    }
+    /// An array.
+    pub fn is_array(self) -> bool {
+        match self {
+            PgType::Other(_) => self.row().category == 'A',
+            known => known >= PgType::BoolArray,
+        }
+    }
+    /// Values are UTF-8 text.
+    pub fn is_text(self) -> bool {
+        matches!(self, PgType::Text | PgType::Varchar | PgType::Bpchar | PgType::Name | PgType::Unknown)
+    }
+    /// Integers, floats, numeric.
+    pub fn is_number(self) -> bool {
+        matches!(self, PgType::Int2 | PgType::Int4 | PgType::Int8 | PgType::Float4 | PgType::Float8 | PgType::Numeric)
+    }
+    /// smallint, integer, bigint.
+    pub fn is_integer(self) -> bool {
+        matches!(self, PgType::Int2 | PgType::Int4 | PgType::Int8)
+    }
+    /// Shown and compared as an unsigned 32-bit number.
+    pub fn is_oid(self) -> bool {
+        matches!(self, PgType::Oid | PgType::Regclass | PgType::Regtype)
+    }
+    /// Values are oids that are shown as the names of objects: regclass and its kin, and their arrays.
+    pub fn is_named(self) -> bool {
+        match self {
+            PgType::Regclass | PgType::Regtype | PgType::RegclassArray | PgType::RegtypeArray => true,
+            PgType::Other(1008 | 2207..=2209 | 3735 | 3770 | 4090 | 4097 | 4192) => true,
+            PgType::Other(oid) => matches!(oid, 24 | 2202..=2204 | 3734 | 3769 | 4089 | 4096 | 4191),
+            _ => false,
+        }
+    }
+    /// The text of its values depends on the catalog: names of objects, and records.
+    pub fn is_shown(self) -> bool {
+        self.is_named() || matches!(self, PgType::Other(pg::oid::RECORD | pg::oid::RECORD_ARRAY))
+    }
+    /// Without a modifier.
+    pub fn plain(self) -> ColumnType {
+        ColumnType { pg_type: self, type_mod: NO_TYPE_MOD }
+    }
+}
+
+/// "No modifier", as `atttypmod` writes it.
+pub const NO_TYPE_MOD: i32 = -1;
+/// PostgreSQL adds its varlena header's size to the lengths in a type modifier.
+const TYPE_MOD_HEADER: i32 = 4;
+/// Longest varchar(n) and char(n), as in PostgreSQL (10 MiB of characters).
+pub const MAX_CHARACTERS: u32 = 10_485_760;
+
+/// A type with its modifier, as PostgreSQL encodes it in `atttypmod`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ColumnType {
+    /// The type.
+    pub pg_type: PgType,
+    /// PostgreSQL's `atttypmod`; −1 when there is none.
+    pub type_mod: i32,
+}
+
+impl From<PgType> for ColumnType {
+    fn from(pg_type: PgType) -> Self {
+        pg_type.plain()
+    }
+}
+
+impl ColumnType {
+    /// `varchar(n)` or `char(n)`; n in characters, 1 to [`MAX_CHARACTERS`].
+    pub fn characters(pg_type: PgType, n: u64) -> SqlResult<Self> {
+        let name = if pg_type == PgType::Varchar { "varchar" } else { "char" };
+        if n == 0 {
+            return Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("length for type {name} must be at least 1"),
+            ));
+        }
+        match u32::try_from(n).ok().filter(|n| *n <= MAX_CHARACTERS) {
+            Some(n) => Ok(ColumnType { pg_type, type_mod: n as i32 + TYPE_MOD_HEADER }),
+            None => Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("length for type {name} cannot exceed {MAX_CHARACTERS}"),
+            )),
+        }
+    }
+    /// `numeric(precision, scale)`; precision 1 to 1000, scale −1000 to 1000.
+    pub fn numeric(precision: u64, scale: i64) -> SqlResult<Self> {
+        if precision == 0 || precision > 1000 {
+            return Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("NUMERIC precision {precision} must be between 1 and 1000"),
+            ));
+        }
+        if !(-1000..=1000).contains(&scale) {
+            return Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("NUMERIC scale {scale} must be between -1000 and 1000"),
+            ));
+        }
+        Ok(ColumnType {
+            pg_type: PgType::Numeric,
+            type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
+        })
+    }
+    /// Expressions of `eval` and of DataFusion compute with values of this type, and keep to its modifier.
+    pub fn is_known(&self) -> bool {
+        let has_modifier = self.type_mod != NO_TYPE_MOD;
+        match self.pg_type {
+            PgType::Numeric if has_modifier => self.precision_scale().is_some(),
+            PgType::Timestamp | PgType::TimestampTz => !has_modifier,
+            other => other.is_known(),
+        }
+    }
+    /// A column of this type holds [`opaque`] values.
+    pub fn is_opaque(&self) -> bool {
+        match self.pg_type {
+            PgType::Other(_) | PgType::Json | PgType::Char => true,
+            // A value has its own scale, and more digits than ours.
+            PgType::Numeric => self.precision_scale().is_none(),
+            other => other.is_array(),
+        }
+    }
+    /// The type by which keys encode values of this type. An opaque numeric has another encoding than a fixed one.
+    pub fn key_type(&self) -> PgType {
+        if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
+    }
+    /// n of `varchar(n)` and `char(n)`.
+    pub fn max_characters(&self) -> Option<u32> {
+        (matches!(self.pg_type, PgType::Varchar | PgType::Bpchar) && self.type_mod >= TYPE_MOD_HEADER)
+            .then(|| (self.type_mod - TYPE_MOD_HEADER) as u32)
+    }
+    /// (precision, scale) of `numeric(precision, scale)`.
+    pub fn precision_scale(&self) -> Option<(u8, u8)> {
+        let packed = (self.pg_type == PgType::Numeric && self.type_mod >= TYPE_MOD_HEADER).then(|| {
+            let packed = self.type_mod - TYPE_MOD_HEADER;
+            (packed >> 16, packed & 0x7ff)
+        });
+        let (precision, scale) = packed?;
+        // Others have more digits than ours, or a negative scale.
+        (precision <= i32::from(numeric::MAX_PRECISION) && scale <= precision).then_some((precision as u8, scale as u8))
+    }
+    /// As `format_type` shows it: `numeric(8,2)`.
+    pub fn sql_name(&self) -> String {
+        let name = self.pg_type.sql_name();
+        if let Some(n) = self.max_characters() {
+            format!("{name}({n})")
+        } else if let Some((precision, scale)) = self.precision_scale() {
+            format!("{name}({precision},{scale})")
+        } else if self.type_mod != NO_TYPE_MOD && self.is_opaque() {
+            pg::io::shown_with(self.pg_type.oid(), self.type_mod)
+        } else {
+            name.to_owned()
+        }
+    }
+    /// Makes `datum`, a value of this type without its modifier, fit the modifier as an assignment does:
+    /// 22001 for text that is too long (blanks are cut off), 22003 for a numeric that does not fit.
+    pub fn fit(&self, datum: Datum) -> SqlResult<Datum> {
+        if self.type_mod != NO_TYPE_MOD && self.is_opaque() && !datum.is_null() {
+            return opaque::fit(datum, *self);
+        }
+        match datum {
+            Datum::Text(text) => match (self.pg_type, self.max_characters()) {
+                (PgType::Varchar | PgType::Bpchar, Some(n)) => {
+                    text::fit_characters(text, n as usize, self).map(Datum::Text)
+                }
+                _ => Ok(Datum::Text(text)),
+            },
+            Datum::Timestamp(value) => Ok(Datum::Timestamp(self.rounded(value))),
+            Datum::TimestampTz(value) => Ok(Datum::TimestampTz(self.rounded(value))),
+            Datum::Numeric(value) => match self.precision_scale() {
+                Some((precision, scale)) => value.fit(precision, scale).map(Datum::Numeric),
+                None => Ok(Datum::Numeric(value)),
+            },
+            other => Ok(other),
+        }
+    }
+}
+
+impl ColumnType {
+    /// A timestamp with the type's digits of seconds. PostgreSQL rounds half away from its epoch.
+    fn rounded(&self, micros: i64) -> i64 {
+        let digits = u32::try_from(self.type_mod).ok().filter(|digits| *digits < 6);
+        let Some(digits) = digits.filter(|_| micros != i64::MAX && micros != i64::MIN) else { return micros };
+        let (unit, epoch) = (10i64.pow(6 - digits), i64::from(datetime::POSTGRES_EPOCH_DAYS) * datetime::DAY_US);
+        let since = micros.saturating_sub(epoch);
+        let half = if since < 0 { -unit / 2 } else { unit / 2 };
+        ((since.saturating_add(half)) / unit * unit).saturating_add(epoch)
+    }
+}
+
+/// Settings of a session that change how values look.
+#[derive(Clone, Debug)]
+pub struct FormatSettings {
+    /// For `timestamptz`.
+    pub time_zone: pg::Zone,
+    /// `extra_float_digits` > 0: the shortest text that reads back as the same float.
+    pub shortest_floats: bool,
+    /// `bytea_output = escape` instead of hex.
+    pub bytea_escape: bool,
+    /// `DateStyle`.
+    pub date_format: pg::DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: pg::IntervalStyle,
+    /// `default_text_search_config`: `pg_catalog.english`.
+    pub text_search: &'static str,
+    /// Settings of extensions that were set, by their names.
+    pub extensions: Arc<BTreeMap<String, String>>,
+    /// The names of the session's roles, for defaults and checks. It has no authority.
+    pub user: pg::User,
+    /// When the transaction began, for what `'now'` means; 0 where that is not known.
+    pub now_us: i64,
+}
+
+impl Default for FormatSettings {
+    fn default() -> Self {
+        FormatSettings {
+            time_zone: pg::Zone::utc(),
+            shortest_floats: true,
+            bytea_escape: false,
+            date_format: pg::DateFormat::ISO_MDY,
+            interval_style: pg::IntervalStyle::Postgres,
+            text_search: pg::languages::DEFAULT,
+            extensions: Arc::default(),
+            user: pg::User::default(),
+            now_us: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_in_the_order_of_the_enum() {
+        assert!(TYPES.is_sorted_by_key(|row| row.pg_type));
+        for row in PgType::all() {
+            assert_eq!(PgType::from_oid(row.oid), Some(row.pg_type), "{}", row.name);
+            assert_eq!(row.pg_type.row().oid, row.oid);
+        }
+    }
+
+    #[test]
+    fn types_are_postgresqls() {
+        let jsonb = PgType::from_oid(pg::oid::JSONB).unwrap();
+        assert_eq!((jsonb.sql_name(), jsonb.array().map(PgType::sql_name)), ("jsonb", Some("jsonb[]")));
+        for known in &TYPES {
+            let row = pg::types::row(known.oid).unwrap();
+            assert_eq!((known.name, known.array_oid, known.len), (row.name, row.array, row.len), "{}", known.name);
+            assert_eq!((known.category, known.sql_name), (char::from(row.category), &*pg::types::shown(known.oid)));
+        }
+    }
+
+    #[test]
+    fn modifiers_are_postgresqls() {
+        assert_eq!(ColumnType::characters(PgType::Bpchar, 22).unwrap().type_mod, 26);
+        let numeric = ColumnType::numeric(8, 2).unwrap();
+        assert_eq!(numeric.type_mod, 524_294);
+        assert_eq!(numeric.sql_name(), "numeric(8,2)");
+        assert_eq!(numeric.precision_scale(), Some((8, 2)));
+        assert_eq!(ColumnType::numeric(0, 0).unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE);
+    }
+}
