@@ -10,7 +10,7 @@ CREATE DOMAIN positive AS int CHECK (VALUE > 0);
 CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2 * n';
 CREATE TABLE shop.people (
     id serial PRIMARY KEY, name citext UNIQUE, m mood DEFAULT 'low', ms mood[], p pair, age positive CHECK (twice(age) < 300), home regclass);
-CREATE INDEX by_twice ON shop.people (twice(age)) WHERE age > 1;
+CREATE UNIQUE INDEX by_twice ON shop.people (twice(id)) WHERE id > 1;
 CREATE TABLE shop.orders (n int GENERATED ALWAYS AS IDENTITY, who int REFERENCES shop.people ON DELETE CASCADE) PARTITION BY HASH (who);
 CREATE TABLE shop.even PARTITION OF shop.orders FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 CREATE TABLE shop.odd PARTITION OF shop.orders FOR VALUES WITH (MODULUS 2, REMAINDER 1);

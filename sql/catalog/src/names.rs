@@ -33,7 +33,9 @@ use crate::{
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
     match word.strip_prefix("to_").unwrap_or(word) {
         "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
-        "regproc" | "regprocedure" | "typsend" | "typoutput" => Some(ObjectKind::Function),
+        "regproc" | "regprocedure" | "typsend" | "typoutput" | "aggtransfn" | "aggfinalfn" => {
+            Some(ObjectKind::Function)
+        }
         "regoper" | "regoperator" => Some(ObjectKind::Operator),
         "regnamespace" => Some(ObjectKind::Schema),
         _ => None,
@@ -300,6 +302,7 @@ impl<'a> Wanted<'a> {
         self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
         // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
         if words.contains(cluster::FLAREDB) {
             let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
             self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));

@@ -52,7 +52,7 @@ pub enum Shown {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownIndex {
     /// CREATE INDEX.
-    pub definition: String,
+    pub definition: ShownExpression,
     /// Its keys.
     pub columns: Vec<String>,
     /// Keys that are no columns.
@@ -163,23 +163,23 @@ impl Names {
         let prepared = Display::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
-        let shown = |number: i32| {
+        let shown = |number: i32, pretty: bool| {
             let here = Here::naming(&facts, &prepared);
             let kernel = rupg_func::kernel(PG_GET_INDEXDEF).ok_or_else(|| Error::internal("indexes are not shown"))?;
             let (args, ret) = (&[crate::oid::OID, crate::oid::INT4, crate::oid::BOOL], crate::oid::TEXT);
             let call = Call { session: &here, args, ret, variadic: false, want: None };
-            match kernel(&call, &[Value::Oid(oid), Value::Int4(number), Value::Bool(false)])? {
+            match kernel(&call, &[Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)])? {
                 Value::Text(text) => Ok(tidied(&text)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
         let numbers = 1..=i32::from(index.key_count);
-        let columns: Vec<String> = numbers.map(shown).collect::<Result<_>>()?;
+        let columns: Vec<String> = numbers.map(|number| shown(number, false)).collect::<Result<_>>()?;
         let expression = |stored: Option<&str>| {
             stored.map(|stored| names.shown_expression(stored, index.table, schemas)).transpose()
         };
         Ok(ShownIndex {
-            definition: shown(0)?,
+            definition: ShownExpression { plain: shown(0, false)?, pretty: shown(0, true)? },
             columns,
             expressions: expression(index.exprs.as_deref())?,
             predicate: expression(index.predicate.as_deref())?,
@@ -434,7 +434,17 @@ impl Names {
         }
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
         let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, &now))?;
-        Ok(text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| tidied(query)))
+        let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| tidied(query));
+        query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
+    }
+
+    /// A query with the schemas of the aggregates that the search path lacks. The `rupg` crates write them without.
+    fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
+        let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
+        let objects = Vec::from_iter(aggregates.filter_map(|function| self.object(object_of(function.oid)?)));
+        let hidden = objects.iter().filter(|object| !schemas.contains(&object.schema));
+        let hidden = Vec::from_iter(hidden.map(|object| (object.kind, &*object.schema, &*object.name)));
+        if hidden.is_empty() { Ok(query.to_owned()) } else { with_schemas(query, &hidden) }
     }
 
     /// The same names after ALTER TABLE.

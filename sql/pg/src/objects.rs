@@ -323,7 +323,16 @@ impl Names {
     /// Makes an object again from its statements, which were said with these schemas in the search path.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
-        self.add_parsed(id, parsed.into_iter().flatten(), path)
+        // The schemas that the object has left may be gone. They are there for as long as its statements run.
+        let former = crate::qualifiers::former(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
+        let is_gone =
+            |name: &String| name != "public" && name != "pg_catalog" && self.catalog().schema_by_name(name).is_none();
+        let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
+        gone.iter().try_for_each(|schema| self.add_schema(schema))?;
+        self.add_parsed(id, parsed.into_iter().flatten(), path)?;
+        // One that is not empty holds the object: its own schema, which nobody has added.
+        gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parsed::quoted(schema))));
+        Ok(())
     }
 
     /// As [`Names::add_object`], for an object that needs only the views and functions whose ids are in `parts`.

@@ -16,7 +16,7 @@ use rupg_types::{Value, oid::TEXT};
 use crate::{
     Host, Names, SqlState, extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
-    json_subscripts, sizes, standard, walk,
+    json_subscripts, partition_tree, sizes, standard, walk,
 };
 
 /// Oids of ours are PostgreSQL's plus this, which no object of a user reaches.
@@ -33,6 +33,8 @@ enum Run {
     Text(fn(&str) -> String),
     /// Through the session.
     Session(fn(&[Value], &Around<'_>) -> Result<Value>),
+    /// Through the session, to any number of values.
+    SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
     /// To any number of values.
     Set(fn(&[Value]) -> Vec<Value>),
     /// What PostgreSQL 15 gives where newer versions give something else; `None`: they do not differ.
@@ -76,6 +78,9 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (3320, Run::Fifteen(fifteen::check_weight)),
     (3624, Run::Fifteen(fifteen::check_weight)),
     (3082, Run::Set(|_| extensions::available())),
+    (3423, Run::SessionSet(partition_tree::tree)),
+    (3424, Run::SessionSet(partition_tree::root)),
+    (3425, Run::SessionSet(partition_tree::ancestors)),
     (UNNEST, Run::Set(elements)),
     (LOWER, Run::Text(str::to_lowercase)),
     (871, Run::Text(|text| text.chars().map(upper).collect())),
@@ -277,7 +282,8 @@ pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
 /// It is run through the session.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
-    let is_asked = matches!(run, None | Some(Run::Session(_))) && !standard::is_one(original(function));
+    let is_asked =
+        matches!(run, None | Some(Run::Session(_) | Run::SessionSet(_))) && !standard::is_one(original(function));
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
@@ -293,6 +299,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
     let newer = || kernel(arguments);
     let value = match replacement(oid) {
         Some(Run::Set(run)) => return Ok(run(arguments)),
+        Some(Run::SessionSet(run)) => return run(arguments, around.host),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Run::Sized(estimate)) => {
@@ -325,6 +332,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         },
         Run::Session(run) => run(arguments, around),
         Run::Set(_)
+        | Run::SessionSet(_)
         | Run::Fifteen(_)
         | Run::Amended(_)
         | Run::Caseless

@@ -166,10 +166,13 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<Names>) -> Result<Arc<Names>
 /// A schema that no statement can name.
 const APART: &str = "system tables";
 
+fn column((name, oid): &(&str, u32)) -> Column {
+    Column::new(*name, *oid, -1, builtin::type_by_oid(*oid).map_or(0, |row| row.collation))
+}
+
 impl Names {
     /// Adds a table of FlareDB's own.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
-        let column = |(name, oid): &(&str, u32)| Column::new(*name, *oid, -1, 0);
         let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
         self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
     }
@@ -192,10 +195,6 @@ impl Names {
         if self.catalog().relation(oid).is_some() {
             return Ok(());
         }
-        let column = |(name, oid): &(&str, u32)| {
-            let collation = builtin::type_by_oid(*oid).map_or(0, |row| row.collation);
-            Column::new(*name, *oid, -1, collation)
-        };
         let columns = columns.iter().map(column).collect();
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
         let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };

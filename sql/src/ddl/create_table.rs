@@ -271,6 +271,7 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
     let unique = uniques.iter().flat_map(|unique| &unique.columns);
     let indexed = key.iter().flat_map(|key| &key.columns).chain(unique);
     indexed.into_iter().try_for_each(|at| column::indexable(&columns[*at]))?;
+    let mut uniques = without_repeats(&mut key, uniques);
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
     let mut table = TableDescriptor { schema, primary_key, ..TableDescriptor::new(0, name, columns, key) };
@@ -280,6 +281,21 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
         generation(text, &table, column)?;
     }
     Ok(Design { table, draws, uniques, checks, references })
+}
+
+/// Leaves out each UNIQUE that says the same as the primary key or an earlier one. That one takes its name, if it has none.
+fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
+    let mut kept: Vec<Unique> = Vec::new();
+    for unique in said {
+        let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
+        let of_key = key.as_mut().filter(|key| (&key.columns, key.deferral, true) == own).map(|key| &mut key.name);
+        let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
+        match of_key.or(earlier.map(|known| &mut known.name)) {
+            Some(name) => *name = name.take().or(unique.name),
+            None => kept.push(unique),
+        }
+    }
+    kept
 }
 
 /// What a generated column is computed by. 42P17 for what gives another value each time.

@@ -50,6 +50,7 @@ pub mod primary_key;
 pub mod restore;
 pub mod rewrite;
 pub mod role;
+mod schema;
 pub mod sequence;
 pub mod special_index;
 pub mod template;
@@ -217,15 +218,21 @@ impl Pending {
     }
     /// A new object, or one with a new descriptor.
     pub fn put_object(&mut self, object: Object) {
-        match self.catalog.object(object.id) {
-            None => self.created_objects.push(object.id),
-            Some(_) if self.created_objects.contains(&object.id) => {}
-            Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
+        self.put_objects([object]);
+    }
+    /// The same of objects that name each other.
+    pub fn put_objects(&mut self, objects: impl IntoIterator<Item = Object>) {
+        for object in objects {
+            match self.catalog.object(object.id) {
+                None => self.created_objects.push(object.id),
+                Some(_) if self.created_objects.contains(&object.id) => {}
+                Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
+            }
+            self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
+            self.changes.put_objects.retain(|known| known.id != object.id);
+            self.changes.put_objects.push(Arc::clone(&object));
+            Arc::make_mut(&mut self.catalog).put_object(object);
         }
-        self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
-        self.changes.put_objects.retain(|known| known.id != object.id);
-        self.changes.put_objects.push(Arc::clone(&object));
-        Arc::make_mut(&mut self.catalog).put_object(object);
         learned::learn(&self.catalog);
     }
     /// An object is gone.

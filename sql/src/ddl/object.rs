@@ -58,6 +58,9 @@ pub async fn define(
     let reworded = |report| policy::reworded(&pending.catalog, report);
     let defined = names.define(&parsed, id, facts).map_err(|error| reworded(SqlError::located(error, sql)))?;
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
+        return super::schema::rename(pending, &schema, &name).map(|()| Vec::new());
+    }
     let said = defined.notices.iter().cloned().map(notice).map(reworded);
     let mut notices: Vec<SqlError> = said.map(|notice| without_queries(notice, &pending.catalog)).collect();
     let (made, text) = (defined.made.clone(), parsed.text().to_owned());
@@ -174,9 +177,6 @@ fn change_objects(
             pending.drop_object(old.id);
             continue;
         };
-        if old.kind == ObjectKind::Schema && old.name != now.name {
-            check_empty(&pending.catalog, &old)?;
-        }
         let is_anew = is_replacing(text);
         let statements = match old.kind {
             // Another operator may have come under its name, and each may go alone.
@@ -194,15 +194,11 @@ fn change_objects(
     Ok(())
 }
 
-/// 0A000 for another name of a schema that holds something. Descriptors and stored statements have the old name.
-fn check_empty(catalog: &CatalogSnapshot, schema: &Object) -> SqlResult<()> {
-    let objects = catalog.objects().filter(|object| object.id != schema.id).map(|object| &object.schema);
-    let sequences = catalog.sequences().map(|sequence| &sequence.schema);
-    if catalog.tables().map(|table| &table.schema).chain(sequences).chain(objects).any(|name| *name == schema.name) {
-        return Err(SqlError::unsupported("RENAME of a schema that is not empty")
-            .with_hint("Create the new schema, and move each table with ALTER TABLE … SET SCHEMA."));
-    }
-    Ok(())
+/// The schema that a statement has renamed, and its new name.
+fn renamed_schema(catalog: &CatalogSnapshot, defined: &Defined, names: &pg::Names) -> Option<(Object, String)> {
+    let schemas =
+        defined.changed.iter().filter_map(|id| catalog.object(*id)).filter(|old| old.kind == ObjectKind::Schema);
+    schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
 }
 
 /// 2BP01 when an object can't be made any more without an operator that has gone. The crates behind `pg` know of each expression only the function

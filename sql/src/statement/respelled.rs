@@ -38,11 +38,14 @@ const NEW_TABLE: (&str, &str) = ("not valid", "");
 pub fn plain(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let creates = matched(&tokens, "create").is_some();
+    // The parser reads the collation of a new table's column, and the catalog shows it.
+    let new_table = ["create table", "create ? table"].iter().any(|head| matched(&tokens, head).is_some());
+    let applies = |(pattern, _): &(&str, &str)| !(new_table && pattern.starts_with("collate"));
     move_set_columns(&mut tokens);
     let mut at = 0;
     while at < tokens.len() {
         let rest = &tokens[at..];
-        let mut rules = RULES.into_iter().chain(creates.then_some(NEW_TABLE));
+        let mut rules = RULES.into_iter().filter(applies).chain(creates.then_some(NEW_TABLE));
         let (length, new) =
             if let Some((parts, new)) = rules.find_map(|(pattern, new)| Some((matched(rest, pattern)?, new))) {
                 (parts.concat().len(), new.split_whitespace().flat_map(|word| replacement(word, &parts)).collect())

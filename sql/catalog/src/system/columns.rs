@@ -167,14 +167,15 @@ fn pg_attrdef(snapshot: &CatalogSnapshot) -> SystemTable {
             .visible()
             .filter(|(_, column)| column.sequence.is_none())
             .filter_map(|(_, column)| said(column))
-            .all(|said| is_shown_so(&said))
+            .all(|said| is_shown_so(&said) && table.family.callable.is_empty())
         {
             true => Vec::new(),
             false => shown_defaults(snapshot, table),
         };
         for (place, (_, column)) in (1..).zip(table.visible()) {
             let Some(said) = said(column) else { continue };
-            let shown = shown.iter().find(|(known, _)| *known == place);
+            // Each INSERT reads 'now' anew, so it is no constant.
+            let shown = shown.iter().find(|(known, _)| *known == place && !said.starts_with("'now'"));
             let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
             let default = match (sequence, shown) {
                 (Some(sequence), _) => {

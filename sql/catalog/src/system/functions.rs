@@ -37,6 +37,15 @@ type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
 
 /// All of them. Those about privileges are in [`inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
+    (pg::partition_tree::PARENT, |names, a| {
+        let Some(table) = names.tree_member(&a[0])? else { return Ok(Datum::Null) };
+        Ok(Datum::Oid(names.0.partitioned(table.id).map_or(0, |parent| oids::of(parent.id))))
+    }),
+    (pg::partition_tree::CHILD, |names, a| {
+        let table = names.tree_member(&a[0])?.filter(|table| table.family.partitioned_by.is_some());
+        let child = table.map(|table| number(&a[1]).and_then(|at| table.family.children.get(at as usize)));
+        Ok(child.map_or(Datum::Null, |child| Datum::Oid(child.map_or(0, |id| oids::of(*id)))))
+    }),
     ("col_description", |names, a| Ok(names.comment(&a[0], a[1].as_i64().unwrap_or(0), None))),
     ("obj_description", |names, a| Ok(names.comment(&a[0], 0, a.get(1)))),
     ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
@@ -63,7 +72,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_function_result", |names, a| shown(&names.0, Shown::Result, a)),
     ("pg_get_function_sqlbody", |names, a| shown(&names.0, Shown::SqlBody, a)),
     ("pg_get_functiondef", |names, a| shown(&names.0, Shown::Function, a)),
-    ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1)))),
+    ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
         let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
         Ok(partition.map_or(Datum::Null, |partition| Datum::text(partition.constraint.as_str())))
@@ -179,9 +188,7 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
-        (Err(error), Some(rule)) if what == Shown::Rule && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-            rule_as_said(snapshot, rule).map(Datum::text)
-        }
+        (Err(_), Some(rule)) if what == Shown::Rule => rule_as_said(snapshot, rule).map(Datum::text),
         (shown, _) => Ok(shown?.map_or(Datum::Null, Datum::text)),
     }
 }
@@ -198,10 +205,13 @@ fn rule_as_said(snapshot: &CatalogSnapshot, rule: &Object) -> SqlResult<String> 
     let hidden =
         tables.chain(objects).filter(|(_, schema, _)| snapshot.searched().schemas().all(|known| known != *schema));
     let said = rule.statements.iter().filter(|text| !pg::definitions::is_comment(text));
-    Ok(pg::definitions::with_schemas(
-        &Vec::from_iter(said.map(|text| format!("{text};"))).join("\n"),
-        &Vec::from_iter(hidden),
-    )?)
+    let said = Vec::from_iter(said.map(|text| format!("{text};"))).join("\n");
+    let with_schema = |name: &str| {
+        let [bare] = &oids::split_name(name)[..] else { return None };
+        let schema = rule.path.iter().find(|schema| snapshot.has_relation(schema, bare))?;
+        Some(format!("{}.{name}", quoted(schema)))
+    };
+    Ok(pg::qualifiers::with_named(&pg::definitions::with_schemas(&said, &Vec::from_iter(hidden))?, with_schema)?)
 }
 
 /// The id of the table, index, sequence or constraint with that oid.
@@ -315,8 +325,22 @@ impl Names {
         self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
+    /// The table with this oid, if it is partitioned or a partition. 0A000 for an index of such a table.
+    fn tree_member(&self, datum: &Datum) -> SqlResult<Option<&TableDescriptor>> {
+        let is_member =
+            |table: &&TableDescriptor| table.family.partitioned_by.is_some() || table.family.partition.is_some();
+        let has_index = |table: &TableDescriptor| oids::indexes(table).any(|(oid, _)| Some(oid) == number(datum));
+        match self.table_of(datum) {
+            Some(table) => Ok(Some(&**table).filter(is_member)),
+            None if self.holder(datum).map(|table| &**table).filter(is_member).is_some_and(has_index) => {
+                Err(SqlError::unsupported("the partition tree of an index"))
+            }
+            None => Ok(None),
+        }
+    }
+
     /// Keys and definition of an index over expressions or of some rows.
-    fn special_index(&self, datum: &Datum) -> Option<(Vec<String>, String)> {
+    fn special_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
         let mut special = self
             .holder(datum)
@@ -324,7 +348,7 @@ impl Names {
             .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
         let (table, index) = special.find(|(_, index)| index.id == id)?;
         let shown = special_definition(&self.0, table, index);
-        Some((shown.columns, shown.definition))
+        Some((shown.columns, if pretty { shown.definition.pretty } else { shown.definition.plain }))
     }
 
     fn sequence_of(&self, datum: &Datum) -> Option<&Sequence> {
@@ -372,14 +396,14 @@ impl Names {
     }
 
     /// The whole index, or with a column number that column's name.
-    fn index_definition(&self, datum: &Datum, column: Option<&Datum>) -> Datum {
+    fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
             (Some(table), _) => (key_columns(table), primary_index_definition(table)),
             (None, Some((table, index))) => {
                 let name = |column: &IndexColumn| quoted(&table.columns[column.at].name);
                 (index.columns.iter().map(name).collect(), index_definition(table, index))
             }
-            (None, None) => match self.special_index(datum) {
+            (None, None) => match self.special_index(datum, pretty) {
                 Some(special) => special,
                 None => return Datum::Null,
             },
@@ -448,6 +472,7 @@ pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, i
             let name = quoted(&class.name);
             text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
         });
+        let definition = pg::ShownExpression { plain: definition.clone(), pretty: definition };
         ShownIndex { definition, columns, expressions: None, predicate: None }
     })
 }

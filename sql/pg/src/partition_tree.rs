@@ -1,0 +1,60 @@
+//! `pg_partition_tree`, `pg_partition_ancestors` and `pg_partition_root` (PostgreSQL manual, table 9.97).
+//!
+//! The names of a statement have only some tables, so the session says which table is a partition of which.
+
+use rupg_common::Result;
+use rupg_types::{Record, Value, oid};
+
+use crate::Host;
+
+/// Asked of the session with a table: its partitioned table, 0 for the root, NULL outside of a partition tree.
+pub const PARENT: &str = "partition_parent";
+/// Asked with a table and a number from 0: that partition, 0 behind the last one, NULL for a table that is not partitioned.
+pub const CHILD: &str = "partition_child";
+
+fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
+    let values = Vec::from_iter(arguments.iter().copied().map(Value::Oid));
+    match host.call(name, &vec![oid::OID; values.len()], &values, oid::OID)? {
+        Value::Oid(found) => Ok(Some(found)),
+        _ => Ok(None),
+    }
+}
+
+/// The table, then the partitioned tables above it.
+pub(crate) fn ancestors(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
+    let (mut table, mut found) = (*first, Vec::new());
+    while let Some(parent) = ask(host, PARENT, &[table])? {
+        found.push(Value::Oid(table));
+        table = parent;
+    }
+    Ok(found)
+}
+
+/// The topmost table, or NULL.
+pub(crate) fn root(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    Ok(vec![ancestors(arguments, host)?.pop().unwrap_or(Value::Null)])
+}
+
+/// The table and all below it, level by level: `relid`, `parentrelid`, `isleaf`, `level`.
+pub(crate) fn tree(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
+    let mut members = Vec::from_iter(ask(host, PARENT, &[*first])?.map(|parent| (*first, parent, 0)));
+    let mut rows = Vec::new();
+    while let Some((table, parent, level)) = members.get(rows.len()).copied() {
+        let mut number = 0;
+        let is_leaf = loop {
+            match ask(host, CHILD, &[table, number])? {
+                None => break true,
+                Some(0) => break false,
+                Some(child) => members.push((child, table, level + 1)),
+            }
+            number += 1;
+        };
+        let parent = if parent == 0 { Value::Null } else { Value::Oid(parent) };
+        let values = vec![Value::Oid(table), parent, Value::Bool(is_leaf), Value::Int4(level)];
+        let types = vec![oid::REGCLASS, oid::REGCLASS, oid::BOOL, oid::INT4];
+        rows.push(Value::Record(Box::new(Record::new(types, values))));
+    }
+    Ok(rows)
+}
