@@ -85,6 +85,10 @@ SELECT relname, pg_partition_root(oid) FROM pg_class WHERE relname IN ('top', 'l
 CREATE TABLE keyed (id int PRIMARY KEY CONSTRAINT named UNIQUE, n int UNIQUE, UNIQUE (n), UNIQUE (n, id));
 \d keyed
 
+-- A user's function may be called like those that the session answers.
+CREATE FUNCTION has_role(who text) RETURNS text LANGUAGE sql AS 'SELECT $1';
+SELECT has_role('own');
+
 -- A dump names aggregates and functions with their schema.
 CREATE FUNCTION joined(text, text) RETURNS text LANGUAGE sql AS 'SELECT concat_ws('':'', $1, $2)';
 CREATE AGGREGATE colons(text) (SFUNC = joined, STYPE = text);

@@ -49,6 +49,7 @@ impl Plant {
         Plant { bug: Some(bug) }
     }
 
+    /// That bug is planted.
     #[cfg(feature = "planted-bugs")]
     pub fn has(self, bug: Planted) -> bool {
         self.bug == Some(bug)

@@ -193,7 +193,8 @@ fn asks_session(row: &ProcRow) -> bool {
 }
 
 fn is_replaced(function: u32) -> bool {
-    function < OFFSET && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
+    function < FIRST_NORMAL_OID
+        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
 }
 
 /// Puts them into `pg_proc`, once in the process.

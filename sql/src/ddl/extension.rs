@@ -84,6 +84,16 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
     }
 }
 
+/// Where a new extension's members go. 3F000 when that schema is missing.
+fn schema_for(catalog: &catalog::CatalogSnapshot, create: &Create, facts: &pg::Facts) -> SqlResult<String> {
+    let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
+    match &create.schema {
+        Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
+        Some(schema) => Ok(schema.clone()),
+        None => facts.schemas.first().cloned().ok_or_else(|| missing("no schema has been selected to create in")),
+    }
+}
+
 async fn create(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -98,17 +108,7 @@ async fn create(
             false => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message)),
         };
     }
-    let schema = match &create.schema {
-        Some(schema) if !pending.catalog.has_schema(schema) => {
-            return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")));
-        }
-        Some(schema) => schema.clone(),
-        None => {
-            facts.schemas.first().cloned().ok_or_else(|| {
-                SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
-            })?
-        }
-    };
+    let schema = schema_for(&pending.catalog, create, facts)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known: Vec<&str> = pg::extensions::ALL.iter().map(|known| known.name).collect();
         let message = format!("extension \"{name}\" is not available");

@@ -108,11 +108,12 @@ pub async fn define(
         pending.put_object(new(object.kind, object.schema, object.name, (object.tables, object.objects)));
     }
     notices.retain(|notice| !notice.message.is_empty());
-    // One that could not be made again would be in the way of every such statement from now on.
-    for known in defined.changed.iter().chain([&id]).filter_map(|id| pending.catalog.object(*id)) {
-        names::about(known.id, &pending.catalog)?;
-    }
-    Ok(notices)
+    check_remade(&pending.catalog, defined.changed.iter().copied().chain([id])).map(|()| notices)
+}
+
+/// Fails for an object that can't be made again. It would be in the way of every statement that names it.
+fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
+    ids.filter_map(|id| catalog.object(id)).try_for_each(|known| names::about(known.id, catalog).map(drop))
 }
 
 /// `public` is a schema that every database has, once more.

@@ -147,7 +147,13 @@ pub fn dependencies(snapshot: &CatalogSnapshot) -> Vec<pg::definitions::Dependen
         }
         all
     };
-    each(snapshot, &builtin::ROUTINES_AND_TYPES, of_object).concat()
+    let views = snapshot.of_kind(ObjectKind::View).filter_map(|view| Some((view.id, view.extension?)));
+    let member = |(view, extension)| pg::definitions::Dependency {
+        object: (oids::PG_CLASS, oids::view(view)),
+        needed: (PG_EXTENSION, oids::view(extension)),
+        kind: 'e',
+    };
+    each(snapshot, &builtin::ROUTINES_AND_TYPES, of_object).into_iter().flatten().chain(views.map(member)).collect()
 }
 
 /// Rules that change statements which write rows.

@@ -75,7 +75,7 @@ impl Connection {
     }
 
     /// The rows of several queries in one transaction.
-    async fn snapshot<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
+    async fn read_together<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {
             let mut all = [const { Vec::new() }; N];
@@ -182,7 +182,8 @@ impl Migrations {
         let defaults =
             format!("SELECT DISTINCT {} FROM ledger", column.map_or("0".to_owned(), |number| format!("c{number}")));
         let keys = ["ledger", "parts", "mirror"].map(|table| format!("SELECT id FROM {table} ORDER BY 1"));
-        let read = connection.snapshot([&keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults]).await;
+        let read =
+            connection.read_together([&keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults]).await;
         if read.as_ref().is_err_and(|error| error.sqlstate.0.starts_with("42")) {
             world.fail(format!("a gateway misses a part of the schema: {read:?}"));
         }
@@ -201,7 +202,7 @@ impl Migrations {
             return Ok("idle");
         };
         let read =
-            connection.snapshot([&format!("SET LOCAL ROLE r{role}"), "SELECT id FROM ledger WHERE id = 1"]).await;
+            connection.read_together([&format!("SET LOCAL ROLE r{role}"), "SELECT id FROM ledger WHERE id = 1"]).await;
         let is_denied = read.as_ref().is_err_and(|error| error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE);
         if self.0.lock().readers.get(&role) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
             world.fail(format!("role r{role} may read: {may_read}, but got {read:?}"));
@@ -244,7 +245,7 @@ impl Deeds for Migrations {
         self.compare(connection, world).await?;
         let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
         let [rows, mut indexed] =
-            connection.snapshot(["SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
+            connection.read_together(["SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
         indexed.sort();
         let (found, notes) = (BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1]))), self.0.lock());
         world.count("operations judged", notes.rows.len() as u64);
