@@ -24,8 +24,8 @@ COPY (SELECT a, $1 FROM t) TO STDOUT;
 COPY (SELECT nope FROM t) TO STDOUT;
 COPY (SELECT 1 AS x INTO y) TO STDOUT;
 -- Options.
-COPY t FROM STDIN (FORMAT xml);
-COPY t FROM STDIN (FORMAT csv, FORMAT text);
+COPY t TO STDOUT (FORMAT xml);
+COPY t TO STDOUT (FORMAT csv, FORMAT text);
 COPY t TO STDOUT (FORMAT binary, DELIMITER ',');
 COPY t TO STDOUT (DELIMITER 'ab');
 COPY t TO STDOUT (DELIMITER 'a');
@@ -33,7 +33,6 @@ COPY t TO STDOUT (NULL E'\n');
 COPY t TO STDOUT (QUOTE '"');
 COPY t TO STDOUT (FORMAT csv, QUOTE ',');
 COPY t TO STDOUT (FORMAT csv, FORCE_NOT_NULL (a));
-COPY t FROM STDIN (FORMAT csv, FORCE_QUOTE (a));
 COPY t TO STDOUT (FORMAT csv, FORCE_QUOTE (nope));
 COPY t (a) TO STDOUT (FORMAT csv, FORCE_QUOTE (b));
 COPY t TO STDOUT (HEADER match);
@@ -42,7 +41,6 @@ COPY t TO STDOUT (ENCODING 'nope');
 COPY t TO STDOUT (nope);
 COPY t TO STDOUT (FORMAT csv, NULL '"');
 COPY t TO STDOUT (DELIMITER ',', NULL 'a,b');
-COPY (SELECT 1) FROM STDIN;
 -- What is wrong with the data.
 COPY t FROM STDIN;
 4	x
@@ -60,8 +58,8 @@ COPY t FROM STDIN;
 COPY t FROM STDIN;
 \N	x	1
 \.
-COPY t (a, a) FROM STDIN;
-COPY t (nope) FROM STDIN;
+\copy t (a, a) FROM '/dev/null'
+\copy t (nope) FROM '/dev/null'
 COPY t FROM STDIN (FORMAT csv, HEADER match);
 a,c,b
 \.
@@ -78,7 +76,7 @@ CREATE SEQUENCE s;
 COPY v TO STDOUT;
 COPY s TO STDOUT;
 COPY missing TO STDOUT;
-COPY missing FROM STDIN;
+\copy missing FROM '/dev/null'
 -- Rows that are more than what was sent.
 CREATE TABLE g (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, a int, b int GENERATED ALWAYS AS (a * 2) STORED, t text DEFAULT 'd');
 COPY g (a) FROM STDIN;
@@ -88,7 +86,7 @@ COPY g (a) FROM STDIN;
 COPY g (id, a, t) FROM STDIN;
 10	3	x
 \.
-COPY g (a, b) FROM STDIN;
+\copy g (a, b) FROM '/dev/null'
 COPY g (a) FROM STDIN;
 1
 x

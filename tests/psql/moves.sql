@@ -70,6 +70,11 @@ INSERT INTO painted VALUES ('red');
 SELECT c, one(), n FROM painted, two;
 CREATE SCHEMA first;
 
+-- The drop of one function leaves the defaults, checks and indexes that call others.
+CREATE FUNCTION unrelated() RETURNS int LANGUAGE sql AS 'SELECT 1';
+DROP FUNCTION unrelated;
+\d outside
+
 -- Partition trees.
 CREATE TABLE top (a int, b int) PARTITION BY LIST (a);
 CREATE TABLE middle PARTITION OF top FOR VALUES IN (1) PARTITION BY LIST (b);

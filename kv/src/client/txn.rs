@@ -119,6 +119,8 @@ pub struct Txn {
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
+    /// `start_ts`, or the older timestamp of an imported snapshot.
+    first_snapshot: Timestamp,
     known: Arc<KnownReads>,
     begun: Instant,
     read_only: bool,
@@ -214,6 +216,7 @@ impl Txn {
         let inner = Arc::new(Inner {
             client,
             start_ts,
+            first_snapshot: start_ts,
             known,
             begun,
             read_only,
@@ -230,6 +233,7 @@ impl Txn {
     /// The same new transaction with an older snapshot.
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
+            inner.first_snapshot = ts;
             inner._in_use = inner.client.inner.in_use.begin(ts);
         }
         Txn { snapshot: Snapshot::at(ts), ..self }
@@ -242,7 +246,12 @@ impl Txn {
         txn
     }
 
-    /// What names the transaction; its first snapshot.
+    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's.
+    pub fn first_snapshot(&self) -> Timestamp {
+        self.inner.first_snapshot
+    }
+
+    /// What names the transaction.
     pub fn start_ts(&self) -> Timestamp {
         self.inner.start_ts
     }

@@ -544,6 +544,10 @@ mod tests {
         }
     }
 
+    fn check() -> CheckDescriptor {
+        CheckDescriptor { id: 104, name: "t_k_check".into(), expr: "k > 0".into(), not_valid: true, no_inherit: true }
+    }
+
     #[test]
     fn descriptors_come_back() {
         let table = TableDescriptor {
@@ -580,14 +584,9 @@ mod tests {
                 public: true,
                 only_pruned: false,
             }],
-            checks: vec![CheckDescriptor {
-                id: 104,
-                name: "t_k_check".into(),
-                expr: "k > 0".into(),
-                not_valid: true,
-                no_inherit: true,
-            }],
+            checks: vec![check()],
             foreign_keys: vec![ForeignKeyDescriptor {
+                set_on_delete: vec![0],
                 id: 105,
                 name: "t_k_fkey".into(),
                 columns: vec![0],

@@ -311,9 +311,16 @@ mod tests {
             "b".into(),
             ColumnChange::SetIdentity { always: None, options: "NO cycle restart 5".into() },
         );
+        let text = "ALTER b SET NO CYCLE RESTART WITH 5".into();
         let expected = [
             Step::Text("ALTER TABLE ONLY s.t ADD a numeric(3, 1)[] DEFAULT ARRAY[1, 2]".into()),
-            Step::Read(TableAction { table: (Some("s".into()), "t".into()), if_exists: false, only: true, change }),
+            Step::Read(TableAction {
+                table: (Some("s".into()), "t".into()),
+                if_exists: false,
+                only: true,
+                change,
+                text,
+            }),
             Step::Text("ALTER TABLE ONLY s.t DROP \",\"".into()),
         ];
         assert_eq!(steps, expected);

@@ -186,17 +186,6 @@ pub(crate) fn check_input(oid: u32, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// `setweight`: 15 takes an unknown weight for a bug of its own, and says it in two ways.
-pub(crate) fn check_weight(arguments: &[Value]) -> Result<Option<Value>> {
-    match arguments.get(1) {
-        Some(Value::Char(weight)) if !b"ABCDabcd".contains(weight) => {
-            let shown = if arguments.len() == 2 { weight.to_string() } else { char::from(*weight).to_string() };
-            Err(Error::internal(format!("unrecognized weight: {shown}")))
-        }
-        _ => Ok(None),
-    }
-}
-
 /// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.
 pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Option<Value>> {
     match arguments {

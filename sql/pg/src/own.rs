@@ -75,8 +75,6 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (2580, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "double precision"))),
     (1172, Run::Fifteen(|arguments| fifteen::interval_field(arguments, false))),
     (6204, Run::Fifteen(|arguments| fifteen::interval_field(arguments, true))),
-    (3320, Run::Fifteen(fifteen::check_weight)),
-    (3624, Run::Fifteen(fifteen::check_weight)),
     (3082, Run::Set(|_| extensions::available())),
     (3423, Run::SessionSet(partition_tree::tree)),
     (3424, Run::SessionSet(partition_tree::root)),

@@ -166,7 +166,7 @@ mod tests {
         let of = |name: &str, of: u32, modifier: i32| {
             let (number, ..) = OF_TYPES.iter().find(|(_, known, ..)| *known == name).unwrap();
             let facts = Facts::default();
-            let session = Here::alone(&facts);
+            let session = Here::about(&facts, of);
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
             call(*number, &by, &[Value::Oid(of), Value::Int4(modifier)]).unwrap().remove(0)
         };

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table,
-    descriptor::{PUBLIC_SCHEMA, SpecialIndex, TEMPORARY},
+    descriptor::{PUBLIC_SCHEMA, TEMPORARY},
     error::{Severity, SqlError, SqlResult, SqlState},
     names,
 };
@@ -67,7 +67,7 @@ pub async fn define(
     let schemas = dropped_schemas(&pending.catalog, &defined);
     drop_extensions(pending, &schemas);
     check_members(&pending.catalog, &defined.dropped)?;
-    shed_parts(pending, &defined, &names)?;
+    shed_parts(pending, &defined, (&before, &names))?;
     let touched = defined.dropped.iter().chain(&defined.changed).filter_map(|id| pending.catalog.object(*id));
     let operators: Vec<Object> = touched.filter(|object| object.kind == ObjectKind::Operator).cloned().collect();
     drop_tables(pending, &defined)?;
@@ -133,28 +133,28 @@ fn check_members(catalog: &CatalogSnapshot, dropped: &[u32]) -> SqlResult<()> {
 }
 
 /// Defaults, constraints and indexes that went with a function or a type. 0A000 for a generated column.
-fn shed_parts(pending: &mut Pending, defined: &Defined, names: &pg::Names) -> SqlResult<()> {
+fn shed_parts(pending: &mut Pending, defined: &Defined, (before, now): (&pg::Names, &pg::Names)) -> SqlResult<()> {
     if defined.dropped.is_empty() {
         return Ok(());
     }
     let calling = |table: &&Table| !table.family.callable.is_empty() && !defined.dropped_tables.contains(&table.id);
     let calling: Vec<Table> = pending.catalog.tables().filter(calling).cloned().collect();
     for table in calling {
-        let left = names.parts(table.id);
+        // The names have only some tables, and only some of their parts.
+        let (had, left) = (before.parts(table.id), now.parts(table.id));
+        let (defaults, checks) = (&had.defaults - &left.defaults, &had.checks - &left.checks);
+        let indexes = &had.indexes - &left.indexes;
         let mut new = foreign_key::next(&table);
-        for column in &mut new.columns {
-            if column.generated.is_some() && !left.defaults.contains(&column.name) {
+        for column in new.columns.iter_mut().filter(|column| defaults.contains(&column.name)) {
+            if column.generated.is_some() {
                 return Err(SqlError::unsupported("CASCADE to a generated column"));
             }
-            if column.default.is_some() && column.sequence.is_none() && !left.defaults.contains(&column.name) {
+            if column.sequence.is_none() {
                 column.default = None;
             }
         }
-        new.checks.retain(|check| left.checks.contains(&check.name));
-        // Of the others the crate `pg` has no indexes.
-        let is_left =
-            |index: &SpecialIndex| !index.definition.contains(" USING btree ") || left.indexes.contains(&index.name);
-        super::special_index::remove(pending, &mut new, |index| !is_left(index));
+        new.checks.retain(|check| !checks.contains(&check.name));
+        super::special_index::remove(pending, &mut new, |index| indexes.contains(&index.name));
         if (&new.columns, &new.checks, &new.special_indexes) != (&table.columns, &table.checks, &table.special_indexes)
         {
             pending.put(Arc::new(new));

@@ -148,7 +148,7 @@ impl RowLocking {
     }
 
     fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
-        let changed = |row: &LockedRow| !row.skipped && row.commit_ts > txn.start_ts();
+        let changed = |row: &LockedRow| !row.skipped && row.commit_ts > txn.first_snapshot();
         match self.isolation.keeps_snapshot() && rows.iter().any(changed) {
             true => Err(SqlError::serialization("Another transaction changed a row since this one began.")),
             false => Ok(()),

@@ -173,7 +173,7 @@ impl Integrity<'_> {
 
     /// 40001 for what a serializable transaction's snapshot does not show.
     fn unseen(&self, txn: &Txn, locked: &[LockedRow]) -> SqlResult<()> {
-        let newer = locked.iter().any(|row| row.commit_ts > txn.start_ts());
+        let newer = locked.iter().any(|row| row.commit_ts > txn.first_snapshot());
         match self.links.locking.isolation == Isolation::Serializable && newer {
             true => Err(SqlError::serialization("Another transaction wrote a unique value since this one began.")),
             false => Ok(()),

@@ -27,9 +27,8 @@ use futures::future::Either;
 use parking_lot::Mutex;
 use pg::{RowCheck, Value};
 use tokio::{
-    runtime::RuntimeFlavor,
+    runtime::{Handle, RuntimeFlavor},
     sync::{Semaphore, SemaphorePermit, mpsc, oneshot},
-    task::unconstrained,
 };
 
 use super::{
@@ -392,19 +391,28 @@ impl<'s> Run<'s> {
         let (plan, at, shared) = (Arc::clone(&self.plan), self.at, Arc::clone(&self.shared));
         self.stopped.store(false, Ordering::Relaxed);
         let _stop = Stop(Arc::clone(&self.stopped));
-        // In the simulator, which has one thread and no time but its own, what asks nobody is computed at once.
-        let one_thread = tokio::runtime::Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
+        // The simulator has no runtime. With one thread, what asks nobody is computed at once.
+        let runtime = Handle::try_current().ok();
+        let one_thread =
+            runtime.as_ref().is_none_or(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread);
         if one_thread && !plan.calls && !plan.volatile && !plan.asks {
             return Ok(compute(&plan.parts[at], &shared)?);
         }
-        let stopped = Arc::clone(&self.stopped);
-        #[allow(clippy::disallowed_methods, reason = "the simulator stands still while the thread computes")]
-        let mut computed = tokio::task::spawn_blocking(move || {
+        let (stopped, (done, mut computed)) = (Arc::clone(&self.stopped), oneshot::channel());
+        let work = move || {
             let computed = memory::bounded(Some(stopped), || compute(&plan.parts[at], &shared));
             // Before anybody hears of the end.
             drop(shared);
-            computed
-        });
+            drop(done.send(computed));
+        };
+        #[allow(clippy::disallowed_methods, reason = "the simulator stands still while the thread computes")]
+        match &runtime {
+            Some(runtime) => drop(runtime.spawn_blocking(work)),
+            None => {
+                let thread = std::thread::Builder::new().stack_size(crate::THREAD_STACK_BYTES).spawn(work);
+                thread.map_err(|error| SqlError::internal(format!("no thread for a function: {error}")))?;
+            }
+        }
         let mut asks = self.asks.lock().await;
         let (asks, caller) = &mut *asks;
         let computed = loop {
@@ -416,7 +424,7 @@ impl<'s> Run<'s> {
                 }
             };
             // The simulator and the thread take turns, so a seed repeats.
-            match if one_thread { futures::executor::block_on(unconstrained(next)) } else { next.await } {
+            match if runtime.is_none() { futures::executor::block_on(next) } else { next.await } {
                 Either::Left(ask) => caller.answer(ask).await,
                 Either::Right(computed) => break computed,
             }

@@ -24,7 +24,7 @@ impl Session {
             ));
         }
         let txn = self.txn().await?;
-        if self.open(false)?.near || txn.read_ts().await? < txn.start_ts() {
+        if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
         Ok(format!("{:08X}-{:016X}-1", self.backend.pid, txn.read_ts().await?.0))

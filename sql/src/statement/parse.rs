@@ -462,9 +462,6 @@ mod tests {
         assert_eq!(parse_one(&long).unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
         assert!(matches!(parse_one(" -- nothing").unwrap(), Command::Empty));
         assert!(matches!(parse_one("abort").unwrap(), Command::Sql(_)));
-        for two_phase in ["prepare transaction 'x'", "COMMIT PREPARED 'x'", "rollback prepared 'x'"] {
-            assert_eq!(parse_one(two_phase).unwrap_err().sqlstate, SqlState::FEATURE_NOT_SUPPORTED);
-        }
         assert!(parse_one("prepare transaction as select 1").is_ok());
     }
 

@@ -176,7 +176,7 @@ impl Integrity<'_> {
         if let Some(own) = txn.own(key) {
             return Ok(own.is_none());
         }
-        if !self.one_snapshot() || row.commit_ts <= txn.start_ts() {
+        if !self.one_snapshot() || row.commit_ts <= txn.first_snapshot() {
             return Ok(row.value.is_none());
         }
         match (txn.get(key).await?, &row.value) {

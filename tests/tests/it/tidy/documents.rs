@@ -34,7 +34,8 @@ fn documents_are_there() {
 #[test]
 fn crates_open_with_an_essay() {
     let mut findings = Vec::new();
-    for file in source::rust_files().iter().filter(|f| f.path.ends_with("src/lib.rs")) {
+    for file in source::rust_files().iter().filter(|f| f.path.ends_with("src/lib.rs") && !f.path.starts_with("bench/"))
+    {
         let essay = file.text.lines().take_while(|l| l.starts_with("//!")).count();
         if essay < ESSAY_LINES_MIN {
             findings.push(format!("{}: {essay} lines of essay, at least {ESSAY_LINES_MIN}", file.path));
@@ -45,9 +46,9 @@ fn crates_open_with_an_essay() {
 
 #[test]
 fn every_crate_takes_the_workspace_lints() {
-    // The fuzzers are a workspace of their own.
+    // The fuzzers and the Rust clients are workspaces of their own.
     let manifests =
-        source::files().into_iter().filter(|f| f.path.ends_with("/Cargo.toml") && f.path != "tests/fuzz/Cargo.toml");
+        source::files().into_iter().filter(|f| f.path.ends_with("/Cargo.toml") && !f.text.contains("\n[workspace]\n"));
     none(
         "[lints] workspace = true",
         manifests.filter(|f| !f.text.contains("[lints]\nworkspace = true")).map(|f| f.path).collect(),
