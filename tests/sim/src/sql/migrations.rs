@@ -24,6 +24,8 @@ use crate::{runtime::World, workload::Seat};
 const THINK_MAX: Duration = Duration::from_millis(200);
 /// Keys of one partition.
 const PARTITION_KEYS: i64 = 16;
+/// A predefined role. The first CREATE ROLE draws a secret from the system, so its seed would not repeat.
+const READER: &str = "pg_signal_backend";
 
 const CREATE: [&str; 7] = [
     "CREATE TABLE IF NOT EXISTS ledger (id bigint PRIMARY KEY, amount int NOT NULL, tag bigint UNIQUE)",
@@ -49,7 +51,7 @@ struct Notes {
     rows: BTreeMap<i64, Vec<Option<i64>>>,
     /// The columns that every gateway must know, by their default.
     columns: BTreeSet<i64>,
-    /// Whether a role may read the ledger. A role is missing while that is not sure.
+    /// Whether [`READER`] may read the table `g<number>`. A table is missing while that is not sure.
     readers: BTreeMap<i64, bool>,
     partitions: i64,
 }
@@ -151,12 +153,14 @@ impl Migrations {
 
     async fn grant_or_revoke(&self, connection: &mut Connection, number: i64) -> Result<&'static str, SqlError> {
         let granted = self.0.lock().readers.extract_if(.., |_, may_read| *may_read).next();
-        let (role, statements) = match granted {
-            Some((role, _)) => (role, format!("REVOKE SELECT ON ledger FROM r{role}")),
-            None => (number, format!("CREATE ROLE r{number}; GRANT SELECT ON ledger TO r{number}")),
+        let (table, statements) = match granted {
+            Some((table, _)) => (table, format!("REVOKE SELECT ON g{table} FROM {READER}")),
+            None => {
+                (number, format!("CREATE TABLE g{number} (id int PRIMARY KEY); GRANT SELECT ON g{number} TO {READER}"))
+            }
         };
         if connection.migrate(&statements).await? {
-            self.0.lock().readers.insert(role, granted.is_none());
+            self.0.lock().readers.insert(table, granted.is_none());
         }
         Ok(if granted.is_some() { "privileges revoked" } else { "privileges granted" })
     }
@@ -198,14 +202,15 @@ impl Migrations {
     }
 
     async fn read_as_role(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
-        let Some((role, may_read)) = self.0.lock().readers.last_key_value().map(|(role, may)| (*role, *may)) else {
+        let Some((table, may_read)) = self.0.lock().readers.last_key_value().map(|(table, may)| (*table, *may)) else {
             return Ok("idle");
         };
-        let read =
-            connection.read_together([&format!("SET LOCAL ROLE r{role}"), "SELECT id FROM ledger WHERE id = 1"]).await;
+        let read = connection
+            .read_together([&format!("SET LOCAL ROLE {READER}"), &format!("SELECT id FROM g{table} WHERE id = 1")])
+            .await;
         let is_denied = read.as_ref().is_err_and(|error| error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE);
-        if self.0.lock().readers.get(&role) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
-            world.fail(format!("role r{role} may read: {may_read}, but got {read:?}"));
+        if self.0.lock().readers.get(&table) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
+            world.fail(format!("g{table} may be read: {may_read}, but got {read:?}"));
         }
         if is_denied { Ok("reads denied") } else { read.map(|_| "reads allowed") }
     }
