@@ -117,6 +117,14 @@ fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     for id in &ids {
         wanted.by_id(*id);
         snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
+        // `pg_type` names the input and output functions of an extension's type.
+        if let Some(base) =
+            snapshot.object(*id).filter(|base| base.kind == ObjectKind::Type && base.extension.is_some())
+        {
+            let is_own = |user: &&Object| user.extension == base.extension && user.name.starts_with(&base.name);
+            let functions = snapshot.users_of(*id).filter(|user| user.kind == ObjectKind::Function);
+            functions.filter(is_own).for_each(|function| wanted.object(function));
+        }
     }
     wanted.follow();
     let schemas =

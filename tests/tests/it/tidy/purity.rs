@@ -107,7 +107,11 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
         &["server/src/", "sql/src/row_engine/run.rs"],
         "give the work to a driver thread: it stops time in the simulator",
     ),
-    ("std::thread", &["server/src/", "raftstore/src/driver", "tests/", "bench/"], "threads belong to drivers"),
+    (
+        "std::thread",
+        &["server/src/", "sql/src/row_engine/run.rs", "raftstore/src/driver", "tests/", "bench/"],
+        "threads belong to drivers",
+    ),
     ("std::net", &["server/src/", "tests/", "bench/"], "sockets belong to server"),
     (
         "std::fs",
