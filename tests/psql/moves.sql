@@ -90,6 +90,15 @@ SELECT relname, pg_partition_root(oid) FROM pg_class WHERE relname IN ('top', 'l
 CREATE TABLE keyed (id int PRIMARY KEY CONSTRAINT named UNIQUE, n int UNIQUE, UNIQUE (n), UNIQUE (n, id));
 \d keyed
 
+-- Tools find an index by its operator classes, and an array by its dimensions.
+CREATE TABLE classed (tags text[], facts jsonb, c colour, v varchar(3));
+CREATE INDEX classed_facts ON classed USING gin (facts);
+CREATE INDEX classed_plain ON classed (c, v, tags);
+CREATE INDEX classed_lower ON classed (lower(v));
+SELECT indexrelid::regclass::text, opcname, opcmethod FROM pg_index JOIN pg_opclass ON pg_opclass.oid = ANY (indclass)
+WHERE indrelid = 'classed'::regclass ORDER BY 1, 2;
+SELECT attname, attndims FROM pg_attribute WHERE attrelid = 'classed'::regclass AND attnum > 0 ORDER BY attnum;
+
 -- A user's function may be called like those that the session answers.
 CREATE FUNCTION has_role(who text) RETURNS text LANGUAGE sql AS 'SELECT $1';
 SELECT has_role('own');

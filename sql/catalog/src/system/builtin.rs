@@ -140,7 +140,8 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
     Ok(all)
 }
 
-fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+/// The rows of a system table as the crate `pg` has them: of users' objects, or of PostgreSQL's own.
+pub(super) fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
     // Expressions stand there as `pg_get_expr` shows them.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {

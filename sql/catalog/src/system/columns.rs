@@ -42,7 +42,8 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attstattarget", int4(-1)),
         ("attlen", int2(row.len)),
         ("attnum", int2(number as i16)),
-        ("attndims", int4(0)),
+        // The declared number of dimensions is not kept.
+        ("attndims", int4((row.category == 'A').into())),
         ("attcacheoff", int4(-1)),
         ("atttypmod", int4(column.column_type.type_mod)),
         ("attbyval", truth(known.is_some_and(|known| known.by_val))),

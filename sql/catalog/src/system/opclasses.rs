@@ -1,31 +1,28 @@
-//! The operator classes by which btree indexes sort, with PostgreSQL's oids: an index has its columns' default ones.
+//! The operator classes of indexes, by their oids in `pg_opclass`: an index has the default classes of its method and its keys' types.
 
+use std::sync::{Arc, LazyLock};
+
+use pg::Value;
+
+use super::{PG_CATALOG, builtin, table::SystemTable};
 use crate::types::PgType;
 
-const DEFAULTS: [(u32, PgType); 17] = [
-    (1978, PgType::Int4),
-    (1979, PgType::Int2),
-    (1981, PgType::Oid),
-    (3122, PgType::Date),
-    (3123, PgType::Float8),
-    (3124, PgType::Int8),
-    (3125, PgType::Numeric),
-    (3126, PgType::Text),
-    (3127, PgType::TimestampTz),
-    (3128, PgType::Timestamp),
-    (10_003, PgType::Bool),
-    (10_004, PgType::Bpchar),
-    (10_006, PgType::Bytea),
-    (10_007, PgType::Char),
-    (10_012, PgType::Float4),
-    (10_028, PgType::Name),
-    (10_065, PgType::Uuid),
-];
+/// `oid`, `opcmethod` and `opcintype` of each default class.
+static DEFAULTS: LazyLock<Vec<[u32; 3]>> = LazyLock::new(|| {
+    let table = SystemTable::of(PG_CATALOG, "pg_opclass");
+    let rows = builtin::read(&Arc::new(pg::Names::new()), &table, "pg_opclass", false).unwrap_or_default();
+    let of = |row: &[Value], column: &str| table.place(column).map_or(Value::Null, |at| row[at].clone());
+    let defaults = rows.iter().filter(|row| of(row, "opcdefault") == Value::Bool(true));
+    defaults.map(|row| ["oid", "opcmethod", "opcintype"].map(|column| of(row, column).as_oid().unwrap_or(0))).collect()
+});
 
-/// The default class of a type; varchar has text's.
-pub fn default(pg_type: PgType) -> u32 {
-    let pg_type = if pg_type == PgType::Varchar { PgType::Text } else { pg_type };
-    DEFAULTS.iter().find(|(_, of)| *of == pg_type).map_or(0, |(id, _)| *id)
+/// The default class of a type for an index method; 0 when there is none. A type without its own class has that of its category.
+pub fn default(method: u32, pg_type: PgType) -> u32 {
+    // anyarray, record, anyenum, inet, anyrange, text
+    let shared = [('A', 2277), ('C', 2249), ('E', 3500), ('I', 869), ('R', 3831), ('S', 25)];
+    let shared = shared.into_iter().filter(|(category, _)| *category == pg_type.row().category).map(|(_, oid)| oid);
+    let mut types = std::iter::once(pg::types::below_domains(pg_type.oid(), -1).0).chain(shared);
+    types.find_map(|of| DEFAULTS.iter().find(|known| known[1..] == [method, of])).map_or(0, |known| known[0])
 }
 
 /// A class that is no type's default. Texts are ordered by their bytes, so these order as the default classes do.

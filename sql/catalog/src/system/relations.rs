@@ -306,9 +306,18 @@ fn pg_index(snapshot: &CatalogSnapshot) -> SystemTable {
         let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.id)));
         let mut classes =
             pg::oids::id_of(index.id).into_iter().flat_map(|id| table.annotations(Topic::OperatorClasses, id));
-        let class = |column: &ColumnDescriptor| {
-            classes.next().and_then(opclasses::named).unwrap_or(opclasses::default(column.column_type.pg_type))
-        };
+        let special = table.special_indexes.iter().find(|special| oids::of(special.id) == index.id);
+        let method = special.map_or(oids::BTREE, |special| opclasses::method(special.method()));
+        let classes = Vec::from_iter(keys.iter().enumerate().map(|(number, at)| {
+            let key =
+                special.map_or_else(|| table.columns[*at].column_type, |special| special.keys[number].column_type);
+            // An extension's class stands as that of btree.
+            let usual = [method, oids::BTREE]
+                .into_iter()
+                .map(|method| opclasses::default(method, key.pg_type))
+                .find(|class| *class != 0);
+            classes.next().and_then(opclasses::named).or(usual).unwrap_or(0).to_string()
+        }));
         rows.push(&[
             ("indexrelid", oid(index.id)),
             ("indrelid", oid(oids::of(table.id))),
@@ -327,7 +336,7 @@ fn pg_index(snapshot: &CatalogSnapshot) -> SystemTable {
             ("indisreplident", is_chosen(Topic::ReplicaIdentity)),
             ("indkey", vector(table, &index.positions, |column| column.id)),
             ("indcollation", vector(table, keys, |column| collation_of(column.column_type.pg_type))),
-            ("indclass", vector(table, keys, class)),
+            ("indclass", text(classes.join(" "))),
             ("indoption", text(options.join(" "))),
             ("indexprs", said(shown.and_then(|shown| shown.expressions.as_ref()))),
             ("indpred", said(shown.and_then(|shown| shown.predicate.as_ref()))),
