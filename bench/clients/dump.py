@@ -74,8 +74,9 @@ INSERT INTO public.book (title, author) VALUES ('next', 3) RETURNING *;
 ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
 # The only lines that may differ; they are left out before a dump is compared or restored. The server's version, a word that is new in
-# each dump, and a setting of pg_dump 17 and later that version 15 does not have.
-OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict|SET transaction_timeout) .*\n", re.MULTILINE)
+# each dump, and a setting of pg_dump 17 and later that version 15 does not have. PostgreSQL 15.20 gives each column the option
+# `pg_attver`, which pg_dump 18.6 takes for the user's.
+OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict|SET transaction_timeout) .*\n|^ALTER .* SET \(pg_attver=\d+\);\n", re.MULTILINE)
 
 
 class Wrong(Exception):

@@ -105,6 +105,7 @@ const ROWS: &[Row] = &[
     row("escape_string_warning", "on", BOOL, false),
     row("jit", "off", BOOL, false),
     row("max_identifier_length", "63", Kind::Fixed, false),
+    row("max_index_keys", "32", Kind::Fixed, false),
     row("geqo", "on", BOOL, false),
     row("work_mem", "4MB", Kind::Free, false),
     row("xmloption", "content", Kind::Free, false),
