@@ -96,6 +96,15 @@ impl Changes {
                 return Err(conflict(&format!("what \"{}\" is made of", object.name)));
             }
         }
+        let has_lost_type = |table: &&Table| {
+            let mut types =
+                table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
+            types.any(|id| !merged.has(id))
+        };
+        let others = merged.tables().take(if self.dropped_objects.is_empty() { 0 } else { usize::MAX });
+        if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {
+            return Err(conflict(&format!("what \"{}\" is made of", table.name)));
+        }
         match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| is_view(user)) {
             Some(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
             None => Ok(()),

@@ -240,12 +240,6 @@ impl SpecialIndex {
         self.definition.split_once(" USING ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or("btree")
     }
 
-    /// The columns of INCLUDE, quoted as in a statement.
-    pub fn included(&self) -> impl Iterator<Item = &str> {
-        let list = self.definition.split_once(") INCLUDE (").and_then(|(_, rest)| rest.split(')').next());
-        list.into_iter().flat_map(|list| list.split(',')).map(str::trim)
-    }
-
     /// The index is in its table what `other` is in another table.
     pub fn is_like(&self, other: &SpecialIndex) -> bool {
         (self.unique, self.entries, &self.keys, &self.predicate)

@@ -14,7 +14,9 @@
 //! | module | has |
 //! | --- | --- |
 //! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, all other objects, and roles |
-//! | [`access`] | one view of every kind of object, [`access::Securable`], with its owner and privileges |
+//! | [`entity`] | one view of every kind of object and of its parts, by [`Address`] |
+//! | [`dependency`] | what each of them needs: `pg_depend`, and all that a DROP takes with it |
+//! | [`access`] | their owners and privileges |
 //! | [`names`] | the objects that a statement can name, as the crate `pg` wants them |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
@@ -27,8 +29,10 @@ pub mod annotation;
 pub mod callable;
 pub mod changes;
 pub mod database;
+pub mod dependency;
 pub mod descriptor;
 pub mod directory;
+pub mod entity;
 pub mod error;
 pub mod expression;
 pub mod family;
@@ -59,10 +63,12 @@ pub mod types;
 pub use callable::Callable;
 pub use database::Database;
 pub use descriptor::{ColumnDescriptor, Identity, Table, TableDescriptor};
+pub use entity::Entity;
 pub use fence::{Entered, Fence};
 pub use foreign_key::ForeignKeyDescriptor;
 pub use lease::LeasedCatalog;
 pub use object::{Object, ObjectDescriptor};
+pub use pg::Address;
 pub use role::{Role, Roles};
 pub use sequence::{Sequence, SequenceDescriptor};
 pub use snapshot::CatalogSnapshot;

@@ -157,13 +157,10 @@ pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResu
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
-    let mut changed = Vec::from_iter(named.map(|object| object.id));
-    if statement.changes_schemas() {
-        let all = (snapshot.tables().map(|table| (table.id, &table.schema)))
-            .chain(snapshot.sequences().map(|sequence| (sequence.id, &sequence.schema)))
-            .chain(snapshot.objects().map(|object| (object.id, &object.schema)));
-        changed.extend(all.filter(|(_, schema)| has_name(text, &words, schema)).map(|(id, _)| id));
-    }
+    let changed = Vec::from_iter(named.map(|object| object.id));
+    // The descriptor of an operator's user has the function behind the operator.
+    let operators = changed.iter().filter_map(|id| snapshot.object(*id)).filter(|own| own.kind == ObjectKind::Operator);
+    let changed = [Vec::from_iter(operators.flat_map(|own| own.objects.clone())), changed].concat();
     let changed = closure(changed, |id| snapshot.users_of(id).map(|user| user.id));
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));

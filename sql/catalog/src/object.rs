@@ -9,6 +9,7 @@ use pg::ObjectKind;
 use prost::Message;
 
 use crate::{
+    descriptor::PUBLIC_SCHEMA,
     error::SqlResult,
     record::{corrupt, record_of, versioned},
 };
@@ -43,9 +44,49 @@ pub struct ObjectDescriptor {
 }
 
 impl ObjectDescriptor {
+    /// Version 1 of an object that these statements have made under this search path.
+    pub fn new(id: u32, made: pg::Object, statements: Vec<String>, path: Vec<String>) -> Self {
+        let pg::Object { kind, schema, name, others, rule_of, tables, objects } = made;
+        ObjectDescriptor {
+            id,
+            kind,
+            schema,
+            name,
+            version: 1,
+            statements,
+            path,
+            tables,
+            objects,
+            others,
+            rule_of,
+            extension: None,
+        }
+    }
+    /// The descriptor that says that the schema `public` [is gone](Self::is_gone).
+    pub fn gone_public(id: u32) -> Self {
+        let (schema, name) = (PUBLIC_SCHEMA.to_owned(), PUBLIC_SCHEMA.to_owned());
+        let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
+        Self::new(
+            id,
+            pg::Object { kind: ObjectKind::Schema, schema, name, others, rule_of: None, tables, objects },
+            Vec::new(),
+            Vec::new(),
+        )
+    }
+    /// The next version, which other statements make.
+    pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
+        let pg::Object { schema, name, others, tables, objects, .. } = now;
+        let version = self.version + 1;
+        Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
+    }
     /// It says that something every database has is gone: the schema `public`.
     pub fn is_gone(&self) -> bool {
         self.kind == ObjectKind::Schema && self.statements.is_empty()
+    }
+    /// The access method of an operator class.
+    pub fn access_method(&self) -> &str {
+        let text = self.statements.first().map_or("", String::as_str);
+        text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
     }
     /// It is a part of the table: its trigger, its rule, what is said of it.
     pub fn goes_with(&self, table: u32) -> bool {

@@ -390,6 +390,15 @@ impl CatalogSnapshot {
             None => self.searched.schemas().find_map(view),
         }
     }
+    /// An operator class that an extension has made, looked for in the search path when no schema is said.
+    pub fn operator_class(&self, method: &str, name: &RelationName) -> Option<&Object> {
+        let is_here = |class: &Object| match &name.schema {
+            Some(schema) => *schema == class.schema,
+            None => self.searched.schemas().any(|schema| schema == class.schema),
+        };
+        self.of_kind(ObjectKind::OperatorClass)
+            .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
+    }
     /// A schema that a user has made.
     pub fn schema(&self, name: &str) -> Option<&Object> {
         self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())
@@ -460,10 +469,6 @@ impl CatalogSnapshot {
     /// The query of the materialized view that a table is.
     pub fn query_of(&self, table: u32) -> Option<&Object> {
         self.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
-    }
-    /// Objects that are made of a table, its own triggers and rules aside.
-    pub fn made_of(&self, table: u32) -> impl Iterator<Item = &Object> {
-        self.users_of(table).filter(move |known| known.tables.contains(&table) && !known.goes_with(table))
     }
     /// A table, index, sequence or view has the name.
     pub fn has_relation(&self, schema: &str, name: &str) -> bool {

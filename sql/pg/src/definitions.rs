@@ -1,18 +1,16 @@
 //! Statements that make objects, written from what the objects are and not from what was said: what `pg_get_viewdef` and its kin show, and
 //! what is kept of an object when a table or another object that it is made of gets other names.
 
-use std::collections::BTreeSet;
-
 use rupg_analyze::view_query;
-use rupg_catalog::{ObjRef, PG_CLASS, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TRIGGER, PG_TS_DICT, PG_TYPE, RelKind};
-use rupg_common::{Error, Result, SqlState};
+use rupg_catalog::RelKind;
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::Lexer;
 use rupg_types::Value;
 
 use crate::{
-    Facts, Names, Object, ObjectKind,
+    Address, Facts, Names, ObjectKind,
     display::{Display, tidied},
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
@@ -61,19 +59,6 @@ pub struct ShownIndex {
     pub predicate: Option<ShownExpression>,
 }
 
-/// COMMENT ON something that is no column, or a column.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Comment {
-    /// The system table that has the object: `pg_description.classoid`.
-    pub class: u32,
-    /// The object's oid here.
-    pub oid: u32,
-    /// The column's place among the visible ones, from 1; 0 for the object itself.
-    pub column: i32,
-    /// What is said.
-    pub text: String,
-}
-
 /// A rule that changes statements which write rows: a row of `pg_rewrite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -87,17 +72,6 @@ pub struct Rule {
     pub event: char,
     /// DO INSTEAD.
     pub instead: bool,
-}
-
-/// An object that needs another: a row of `pg_depend` without columns. Objects are said by their system table's oid and their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dependency {
-    /// What needs the other.
-    pub object: (u32, u32),
-    /// What is needed.
-    pub needed: (u32, u32),
-    /// `deptype`: `n` normal, `a` automatic, `i` a part of it.
-    pub kind: char,
 }
 
 /// An expression of a table as `pg_get_expr` shows it.
@@ -220,28 +194,6 @@ impl Names {
         }
     }
 
-    /// The relations' columns that a view's query names: the relation's oid, and the column's place among the visible ones, from 1.
-    pub fn read_by_view(&self, view: u32) -> BTreeSet<(u32, i32)> {
-        let room = oids::of_object(view);
-        let rules = self.catalog().depends().iter();
-        let rules = rules.filter(|row| row.object.class == rupg_catalog::PG_REWRITE && room.contains(&row.object.oid));
-        let relations = rules.filter(|row| row.referenced.class == PG_CLASS && !room.contains(&row.referenced.oid));
-        relations.map(|row| (row.referenced.oid, row.referenced.sub)).collect()
-    }
-
-    /// A function's or an operator's name with the types of its arguments, as messages show it.
-    pub fn signature(&self, id: u32) -> Option<String> {
-        let room = oids::of_object(id);
-        let operator = self.catalog().operators().find(|operator| room.contains(&operator.oid) && operator.code != 0);
-        if let Some(operator) = operator {
-            let operand = |oid: u32| if oid == 0 { "none".to_owned() } else { types::shown(oid) };
-            return Some(format!("{}({},{})", operator.name, operand(operator.left), operand(operator.right)));
-        }
-        let function = self.catalog().function(self.oid_of_object(id)?)?;
-        let types: Vec<String> = function.argtypes.iter().map(|oid| types::shown(*oid)).collect();
-        Some(format!("{}({})", function.name, types.join(",")))
-    }
-
     /// The statements that make the operators of an object, as they are now; none when all are gone.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
         let (room, facts) = (oids::of_object(id), Facts { schemas: Vec::new(), ..Facts::default() });
@@ -280,41 +232,9 @@ impl Names {
         Ok(statements)
     }
 
-    /// All comments.
-    pub fn comments(&self) -> Vec<Comment> {
-        let comment = |(of, text): (ObjRef, &str)| Comment {
-            class: of.class,
-            oid: of.oid,
-            column: of.sub,
-            text: text.to_owned(),
-        };
-        self.catalog().descriptions().map(comment).collect()
-    }
-
-    /// What functions, types and operator classes need of each other.
-    pub fn dependencies(&self) -> Vec<Dependency> {
-        const CLASSES: [u32; 4] = [PG_PROC, PG_TYPE, PG_OPCLASS, PG_OPFAMILY];
-        let rows = self.catalog().depends().iter();
-        let rows = rows.filter(|row| [row.object.class, row.referenced.class].iter().all(|of| CLASSES.contains(of)));
-        let dependency = |row: &rupg_catalog::Depend| Dependency {
-            object: (row.object.class, row.object.oid),
-            needed: (row.referenced.class, row.referenced.oid),
-            kind: row.kind.code(),
-        };
-        rows.map(dependency).collect()
-    }
-
-    /// What an object is in the system tables: their oids and its own there. An operator class comes with its family.
-    pub fn places(&self, id: u32) -> Vec<(u32, u32)> {
-        let (catalog, room) = (self.catalog(), oids::of_object(id));
-        let functions = catalog.functions().map(|row| (PG_PROC, row.oid));
-        let operators = catalog.operators().filter(|row| row.code != 0).map(|row| (rupg_catalog::PG_OPERATOR, row.oid));
-        let classes = catalog.opclasses().map(|row| (PG_OPCLASS, row.oid));
-        let families = catalog.opfamilies().map(|row| (PG_OPFAMILY, row.oid));
-        let types = catalog.types().filter(|row| row.element == 0).map(|row| (PG_TYPE, row.oid));
-        let dictionaries = catalog.ts_dictionaries().map(|row| (PG_TS_DICT, row.oid));
-        let all = functions.chain(operators).chain(classes).chain(families).chain(types).chain(dictionaries);
-        all.filter(|(_, oid)| room.contains(oid)).collect()
+    /// All comments. A table's column has its place among the visible columns, from 1.
+    pub fn comments(&self) -> impl Iterator<Item = (Address, &str)> {
+        self.catalog().descriptions().map(|(of, text)| (Address::of(of), text))
     }
 
     /// All rules that change statements.
@@ -420,7 +340,7 @@ impl Names {
     }
 
     /// The query of a view, with the names of `now`.
-    fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
+    pub(crate) fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
@@ -469,119 +389,6 @@ impl Names {
         names.set_catalog(catalog);
         names.call(oid, schema, name);
         Ok(names)
-    }
-
-    /// Ids of the objects that use a column of a table: the column's place among the visible ones.
-    pub fn users_of_column(&self, table: u32, at: usize) -> Vec<u32> {
-        let column = ObjRef { class: PG_CLASS, oid: oid_of(table), sub: i32::try_from(at + 1).unwrap_or(i32::MAX) };
-        self.users(|row| row.referenced == column)
-    }
-
-    /// The statements that make an object again where names are those of `now`, and were these when it was made. `statements` are those that
-    /// have made it. 0A000 for what cannot be written anew.
-    pub fn restated(&self, (object, statements): (u32, &[String]), now: &Names) -> Result<Vec<String>> {
-        let found = self.object(object).ok_or_else(|| Error::internal(format!("object {object} has gone")))?;
-        // Without a search path every name has its schema.
-        let facts = Facts { schemas: Vec::new(), ..Facts::default() };
-        let cannot = || {
-            let message = format!("such a change of what {} is made of is not supported yet", found.name);
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-        };
-        let comments = || statements.iter().filter(|text| is_comment(text)).cloned();
-        let oid = match found.kind {
-            ObjectKind::Operator => 0,
-            _ => now.oid_of_object(object).ok_or_else(cannot)?,
-        };
-        match found.kind {
-            ObjectKind::View => {
-                let view = now.catalog().relation(oid).ok_or_else(cannot)?;
-                let query = self.query_of_view(view.oid, (now, &facts))?.ok_or_else(cannot)?;
-                let options = if view.options.is_empty() {
-                    String::new()
-                } else {
-                    format!(" WITH ({})", view.options.join(", "))
-                };
-                let text = format!("CREATE VIEW {}{options} AS {query}", qualified(&found.schema, &view.name));
-                Ok(std::iter::once(text).chain(comments()).collect())
-            }
-            ObjectKind::Trigger => {
-                let trigger = now.catalog().trigger(oid).ok_or_else(cannot)?;
-                let text = now.shown_with(Shown::Trigger, (trigger.oid, false), &facts)?.ok_or_else(cannot)?;
-                let said = now.catalog().description(ObjRef { class: PG_TRIGGER, oid: trigger.oid, sub: 0 });
-                let (schema, table) = now.relation(trigger.relation).ok_or_else(cannot)?;
-                let said = said.map(|said| {
-                    let (name, table) = (quoted(&trigger.name), qualified(schema, table));
-                    format!("COMMENT ON TRIGGER {name} ON {table} IS {}", literal(said))
-                });
-                let switch = match trigger.enabled {
-                    b'D' => Some("DISABLE"),
-                    b'A' => Some("ENABLE ALWAYS"),
-                    b'R' => Some("ENABLE REPLICA"),
-                    _ => None,
-                };
-                let switch = switch.map(|verb| {
-                    format!("ALTER TABLE {} {verb} TRIGGER {}", qualified(schema, table), quoted(&trigger.name))
-                });
-                Ok(std::iter::once(text).chain(said).chain(switch).collect())
-            }
-            ObjectKind::Function => {
-                let function = now.catalog().function(oid);
-                let function = function.filter(|function| function.kind != b'a').ok_or_else(cannot)?;
-                let text = now.shown_with(Shown::Function, (function.oid, false), &facts)?.ok_or_else(cannot)?;
-                Ok(std::iter::once(text).chain(comments()).collect())
-            }
-            ObjectKind::Operator => Ok(now.operators_of(object)?.into_iter().chain(comments()).collect()),
-            ObjectKind::Schema
-            | ObjectKind::Type
-            | ObjectKind::Rule
-            | ObjectKind::Note
-            | ObjectKind::Query
-            | ObjectKind::Condition
-            | ObjectKind::Database
-            | ObjectKind::OperatorClass
-            | ObjectKind::Extension => Err(cannot()),
-        }
-    }
-
-    /// Ids of the objects that are made of others of these which have another name in `now`.
-    pub fn users_of_renamed(&self, changed: &[u32], now: &Names) -> Vec<u32> {
-        let named = |object: Object| (object.schema, object.name);
-        let is_renamed = |id: &u32| {
-            self.object(*id).map(named) != now.object(*id).map(named)
-                || now.columns_of_view(*id) != self.columns_of_view(*id)
-        };
-        let renamed: Vec<u32> = changed.iter().copied().filter(is_renamed).collect();
-        let uses = |row: &&rupg_catalog::Depend| object_of(row.referenced.oid).is_some_and(|id| renamed.contains(&id));
-        self.users(uses).into_iter().filter(|id| !changed.contains(id)).collect()
-    }
-
-    /// Ids of the objects that some of these rows of `pg_depend` are about.
-    fn users(&self, uses: impl Fn(&&rupg_catalog::Depend) -> bool) -> Vec<u32> {
-        let users = self.catalog().depends().iter().filter(uses).filter_map(|row| object_of(row.object.oid));
-        users.collect::<BTreeSet<u32>>().into_iter().collect()
-    }
-}
-
-/// An expression with another name for a function that it calls, or for a type that it casts to.
-pub fn with_new_name(text: &str, kind: ObjectKind, (old, new): (&str, &str)) -> Result<String> {
-    let (mut lexer, mut before) = (rupg_sql::Lexer::new(text), Vec::<&str>::new());
-    let (mut renamed, mut copied) = (String::new(), 0);
-    loop {
-        let token = lexer.next_token()?;
-        if token.kind == 0 {
-            return Ok(renamed + &text[copied..]);
-        }
-        let word = &text[token.start..token.end];
-        let is_placed = match (kind, &before[..]) {
-            (ObjectKind::Function, _) => text[token.end..].starts_with('('),
-            (_, [.., "::" | "AS"] | [.., "::" | "AS", _, "."]) => true,
-            _ => false,
-        };
-        if is_placed && (word.to_ascii_lowercase() == old || word == format!("\"{old}\"")) {
-            renamed.extend([&text[copied..token.start], &quoted(new)]);
-            copied = token.end;
-        }
-        before.push(word);
     }
 }
 
@@ -635,10 +442,6 @@ pub fn without_body(text: &str) -> String {
 /// The statement is COMMENT ON.
 pub fn is_comment(statement: &str) -> bool {
     statement.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("comment"))
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// A view's query as `pretty` shows it, with the names of tables before columns that `plain` has: PostgreSQL 15 says them in both forms. The

@@ -91,7 +91,7 @@ impl AlterDomain {
     }
 }
 
-fn name_of(parts: &[Option<Node>]) -> TableName {
+pub(crate) fn name_of(parts: &[Option<Node>]) -> TableName {
     let mut parts = parts
         .iter()
         .rev()

@@ -244,6 +244,9 @@ impl<'a> Here<'a> {
 
 impl Here<'_> {
     fn namespace_of(&self, name: &str) -> Option<u32> {
+        if name == "pg_temp" {
+            return self.namespace_of(self.facts.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
+        }
         let fixed = FIXED_SCHEMAS.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
         fixed.or_else(|| self.names()?.catalog().schema_by_name(name).map(|schema| schema.oid))
     }

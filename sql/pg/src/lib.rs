@@ -13,6 +13,7 @@
 //!
 //! ```text
 //!   run  locks  settle  triggers  computation  probes       statements over rows
+//!   restate  dependencies                                   objects among each other
 //!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
@@ -42,6 +43,7 @@ pub mod cursor;
 pub mod databases;
 pub mod datetime;
 pub mod definitions;
+pub mod dependencies;
 mod display;
 pub mod domains;
 pub mod extensions;
@@ -77,6 +79,7 @@ pub mod probes;
 pub mod qualifiers;
 pub mod refcursors;
 pub mod relations;
+mod restate;
 pub mod role;
 mod row_security;
 mod run;
@@ -107,6 +110,7 @@ pub use cursor::{Declare, Fetch, Motion};
 pub use databases::DatabaseStatement;
 pub use datetime::Zone;
 pub use definitions::{Altered, Shown, ShownExpression, ShownIndex};
+pub use dependencies::{Address, Dependency, DependencyKind};
 pub use facts::{Facts, User};
 pub use host::{Done, Host, NoHost, Run};
 pub use inner::{Explain, Inner, Prepare};

@@ -88,23 +88,8 @@ pub struct Defined {
     pub changed: Vec<u32>,
     /// Ids of objects that are gone.
     pub dropped: Vec<u32>,
-    /// Ids of tables that are gone, too.
-    pub dropped_tables: Vec<u32>,
     /// Ids of tables that something is said of now, or that have changed.
     pub noted_tables: Vec<u32>,
-    /// The schema `public` is gone.
-    pub dropped_public: bool,
-}
-
-/// What a table has that may call functions.
-#[derive(Debug, Default)]
-pub struct Parts {
-    /// Names of the columns with a default, generated ones too.
-    pub defaults: BTreeSet<String>,
-    /// Names of its constraints.
-    pub checks: BTreeSet<String>,
-    /// Names of its indexes.
-    pub indexes: BTreeSet<String>,
 }
 
 /// One of the rows that an object has in the catalog.
@@ -397,16 +382,13 @@ impl Names {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
         }
         let before = entries(self.catalog());
-        let had_public = !self.catalog().schema_dropped(2200);
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         let notices = self.run(parsed, facts)?;
         check_results(self.catalog(), id)?;
         let after = entries(self.catalog());
         let mut defined = Defined { notices, made: seen(self.catalog(), id), ..Defined::default() };
-        defined.dropped_public = had_public && self.catalog().schema_dropped(2200);
         for (of, rows) in &before {
             match (*of, after.get(of)) {
-                ((true, table), None) => defined.dropped_tables.push(table),
                 ((false, object), None) => defined.dropped.push(object),
                 ((true, table), Some(now)) if now != rows => defined.noted_tables.push(table),
                 ((false, object), Some(now)) if now != rows => defined.changed.push(object),
@@ -437,19 +419,6 @@ impl Names {
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
         self.add_object(oids::INLINE_CODE, &[text], &[])?;
         Ok(format!("SELECT public.{NAME}()"))
-    }
-
-    /// What is left of the parts of a table with this id.
-    pub fn parts(&self, table: u32) -> Parts {
-        let (catalog, oid) = (self.catalog(), oids::oid_of(table));
-        let own = catalog.defaults().filter(|default| default.relation == oid);
-        let column = |number: i16| Some(catalog.relation(oid)?.column(number)?.name.clone());
-        let is_own = |relation: &&Relation| relation.index.as_ref().is_some_and(|index| index.table == oid);
-        Parts {
-            defaults: own.filter_map(|default| column(default.column)).collect(),
-            checks: catalog.constraints_of(oid).map(|constraint| constraint.name.clone()).collect(),
-            indexes: catalog.relations().filter(is_own).map(|index| index.name.clone()).collect(),
-        }
     }
 
     /// An object that is there.

@@ -43,6 +43,11 @@ pub fn row_type(relation: u32) -> u32 {
     relation + 2
 }
 
+/// The array of that type.
+pub fn row_type_array(relation: u32) -> u32 {
+    relation + 1
+}
+
 /// The oid of the `number`th thing that goes with it and has no id: a primary key's index and the like. `number` is below 8.
 pub fn oid_beside(id: u32, number: u32) -> u32 {
     oid_of(id) + TABLE_OIDS - 8 + number

@@ -80,34 +80,17 @@ impl Parsed {
         match &self.node {
             // A view with more columns changes what `*` means in other views.
             Node::ViewStmt(view) => !view.replace,
-            Node::DropStmt(_) | Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
+            Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
             _ => true,
         }
     }
 
-    /// The relation of the trigger or rule that the statement makes or drops.
+    /// The relation of the trigger or rule that the statement makes.
     pub fn triggered_table(&self) -> Option<(Option<String>, String)> {
-        use rupg_sql::nodes::ObjectType;
         match &self.node {
             Node::CreateTrigStmt(create) => create.relation.as_deref().map(table_name),
             Node::RuleStmt(create) => create.relation.as_deref().map(table_name),
-            Node::DropStmt(drop) if matches!(drop.removeType, ObjectType::OBJECT_TRIGGER | ObjectType::OBJECT_RULE) => {
-                let Some(Some(Node::List(parts))) = drop.objects.first() else { return None };
-                let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };
-                let mut parts = parts.iter().flatten().rev().skip(1).filter_map(name);
-                parts.next().map(|table| (parts.next(), table))
-            }
             _ => None,
-        }
-    }
-
-    /// The statement drops or renames schemas.
-    pub fn changes_schemas(&self) -> bool {
-        use rupg_sql::nodes::ObjectType;
-        match &self.node {
-            Node::DropStmt(drop) => drop.removeType == ObjectType::OBJECT_SCHEMA,
-            Node::RenameStmt(rename) => rename.renameType == ObjectType::OBJECT_SCHEMA,
-            _ => false,
         }
     }
 

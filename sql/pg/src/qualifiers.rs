@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use rupg_common::Result;
 use rupg_sql::{Lexer, token};
 
-use crate::parsed::quoted;
+use crate::parsed::{qualified, quoted};
 
 /// A token with its place in the text.
 struct Word {
@@ -58,6 +58,23 @@ pub fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result
     };
     let new = |place: usize| names_object(place).then(|| change(&words[place].text)).flatten();
     Ok(replaced(text, &words, |place| new(place).map(|name| format!("'{}'", name.replace('\'', "''")))))
+}
+
+/// An expression that calls a function, or casts to a type, by its new schema and name. `old` and `new` are both.
+pub fn with_moved(text: &str, is_function: bool, old: (&str, &str), new: (&str, &str)) -> Result<String> {
+    let words = words(text)?;
+    let word = |place: usize, back: usize| at(&words, place.wrapping_sub(back));
+    let is_qualified = |place: usize| word(place, 1) == ".";
+    let is_it = |place: usize| {
+        let before = word(place, if is_qualified(place) { 3 } else { 1 });
+        let is_placed = if is_function { at(&words, place + 1) == "(" } else { matches!(before, "::" | "as") };
+        word(place, 0) == old.1 && is_placed && (!is_qualified(place) || word(place, 2) == old.0)
+    };
+    Ok(replaced(text, &words, |place| match is_it(place) {
+        true if is_qualified(place) || old.0 == new.0 => Some(quoted(new.1)),
+        true => Some(qualified(new.0, new.1)),
+        false => (is_qualified(place + 2) && is_it(place + 2)).then(|| quoted(new.0)),
+    }))
 }
 
 /// A text in which the schema `old` is called `new`. `members` has the names of what is in that schema.

@@ -15,10 +15,11 @@ use sqlparser::ast::{
 };
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Identity, Object, SequenceDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Entity, Identity, SequenceDescriptor, Table, TableDescriptor,
     access::{Securable, roles},
     annotation::Topic,
-    descriptor::{MAX_COLUMNS, PRIMARY_INDEX},
+    dependency,
+    descriptor::MAX_COLUMNS,
     error::{Severity, SqlError, SqlResult, SqlState},
     expression::{self, columns_of},
     name::{RelationName, folded, quoted},
@@ -32,8 +33,10 @@ use super::{
     Pending,
     check::{self, Check},
     column::{self, Definition, Draws},
-    constraint::{self, Alone, Dropping},
-    create_table, default, foreign_key, index, object, owner, primary_key,
+    constraint::{self, Alone},
+    create_table, default,
+    drop::Request,
+    foreign_key, index, object, owner, primary_key,
     rewrite::{Rewrite, Source, rewrite},
     validate,
 };
@@ -67,20 +70,12 @@ impl Altering<'_> {
         table: &Table,
         operation: &AlterTableOperation,
     ) -> SqlResult<Vec<SqlError>> {
-        let mut notices = self.change_table(pending, table, operation).await?;
-        object::follow(pending, table)?;
-        let (kind, name, behavior) = match operation {
-            AlterTableOperation::DropConstraint { name, drop_behavior, .. } => {
-                (["constraint", "on"], name, drop_behavior)
-            }
-            AlterTableOperation::DropColumn { column_names, drop_behavior, .. } if let [name] = &column_names[..] => {
-                (["column", "of"], name, drop_behavior)
-            }
-            _ => return Ok(notices),
-        };
-        let what = format!("{} {} {} table {}", kind[0], folded(name), kind[1], table.name);
-        notices.extend(object::drop_broken(pending, table.id, &what, is_cascade(behavior.as_ref()))?);
-        Ok(notices)
+        check_kind(table, operation)?;
+        if let Some(request) = dropped_by(table, operation)? {
+            return Box::pin(super::drop::run(self.gateway, pending, request, self.alone)).await;
+        }
+        let notices = self.change_table(pending, table, operation).await?;
+        object::follow(pending, table).map(|()| notices)
     }
 
     async fn change_table(
@@ -89,7 +84,6 @@ impl Altering<'_> {
         table: &Table,
         operation: &AlterTableOperation,
     ) -> SqlResult<Vec<SqlError>> {
-        check_kind(table, operation)?;
         match operation {
             AlterTableOperation::AddConstraint { constraint, not_valid } => {
                 constraint::add(self.gateway, pending, table, constraint, (*not_valid, self.alone)).await?;
@@ -97,19 +91,8 @@ impl Altering<'_> {
             AlterTableOperation::ValidateConstraint { name } => {
                 constraint::validate(self.gateway, pending, table, (&folded(name), self.alone)).await?;
             }
-            AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
-                let how = Dropping { if_exists: *if_exists, cascade: is_cascade(drop_behavior.as_ref()) };
-                return constraint::drop(self.gateway, pending, table, (&folded(name), how, self.alone)).await;
-            }
             AlterTableOperation::AddColumn { if_not_exists, column_def, column_position: None, .. } => {
                 return self.add_column(pending, table, column_def, *if_not_exists).await;
-            }
-            AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
-                let [name] = column_names.as_slice() else {
-                    return Err(SqlError::syntax("syntax error in DROP COLUMN"));
-                };
-                let how = Dropping { if_exists: *if_exists, cascade: is_cascade(drop_behavior.as_ref()) };
-                return self.drop_column(pending, table, &folded(name), how).await;
             }
             AlterTableOperation::AlterColumn { column_name, op } => {
                 self.alter_column(pending, table, &folded(column_name), op).await?;
@@ -294,72 +277,6 @@ impl Altering<'_> {
         Ok(sequence)
     }
 
-    async fn drop_column(
-        &self,
-        pending: &mut Pending,
-        table: &Table,
-        name: &str,
-        how: Dropping,
-    ) -> SqlResult<Vec<SqlError>> {
-        let at = match table.place_of(name) {
-            Ok(at) => at,
-            Err(error) if how.if_exists => {
-                return Ok(notice(SqlState::SUCCESS, format!("{}, skipping", error.message)));
-            }
-            Err(error) => return Err(error),
-        };
-        check_not_generating(table, name, "drop", SqlState::DEPENDENT_OBJECTS_STILL_EXIST)?;
-        let gone: Vec<u32> = table
-            .indexes
-            .iter()
-            .filter(|index| index.positions().any(|named| named == at))
-            .map(|index| index.id)
-            .collect();
-        let in_key = table.primary_key.is_some() && table.key.contains(&at);
-        let keys = keys_on_column(pending, table, at, (&gone, in_key));
-        let what = format!("column {name} of table {}", table.name);
-        let users = object::users_of_column(pending, table, at)?.into_iter().map(|user| (user, what.clone()));
-        let users = object::with_users(&pending.catalog, users.collect())?;
-        let others: Vec<_> = constraint::dependents(&keys, &what).into_iter().chain(users.lines()).collect();
-        if !others.is_empty() && !how.cascade {
-            return Err(constraint::depended_on(&what, &others));
-        }
-        constraint::drop_keys(pending, &keys);
-        users.drop(pending);
-        let notices = constraint::cascades(&others);
-        let own: Vec<u32> =
-            table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| key.id).collect();
-        if !own.is_empty() {
-            foreign_key::remove(pending, table.id, &own);
-        }
-        let now = |pending: &Pending| pending.catalog.by_id(table.id).cloned();
-        if in_key && let Some(table) = now(pending) {
-            primary_key::drop(self.gateway, pending, &table, self.alone).await?;
-        }
-        for index in gone {
-            if let Some(table) = now(pending) {
-                index::remove(pending, &table, index);
-            }
-        }
-        let Some(table) = now(pending) else { return Ok(notices) };
-        let kept: Vec<usize> = (0..table.columns.len()).filter(|other| *other != at).collect();
-        let mut new = foreign_key::next(&table).with_columns(&kept);
-        let reads = |text: &String| expression::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
-        new.checks.retain(|check| !reads(&check.expr));
-        super::special_index::remove(pending, &mut new, |index| {
-            index.keys.iter().map(|key| &key.expr).chain(&index.predicate).any(reads)
-                || index.included().any(|known| known == quoted(name))
-        });
-        let owned = pending.owned_sequences(table.id);
-        let drawn = owned
-            .into_iter()
-            .filter(|sequence| sequence.owner.is_some_and(|owner| owner.column == table.columns[at].id));
-        drawn.for_each(|sequence| pending.drop_sequence(&sequence));
-        pending.put(Arc::new(new));
-        moved_columns(pending, &table, &kept);
-        Ok(notices)
-    }
-
     async fn alter_column(
         &self,
         pending: &mut Pending,
@@ -440,13 +357,10 @@ impl Altering<'_> {
         if from == to && using.is_none() {
             return Ok(());
         }
-        check_not_generating(table, &table.columns[at].name, "alter type of", SqlState::FEATURE_NOT_SUPPORTED)?;
+        check_unused(&pending.catalog, table, at)?;
         let column = &table.columns[at];
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
             super::sequence::set_options(self.gateway, pending, &drawn, &format!("AS {}", to.sql_name())).await?;
-        }
-        if let Some(user) = object::users_of_column(pending, table, at)?.first() {
-            return Err(in_use(table, at, user, &pending.catalog)?);
         }
         let mut new = foreign_key::next(table);
         new.columns[at].column_type = to;
@@ -496,49 +410,49 @@ impl Altering<'_> {
     }
 }
 
-/// Foreign keys on a column through these unique indexes, or through the primary key; those that go with the column aside.
-fn keys_on_column(
-    pending: &Pending,
-    table: &Table,
-    at: usize,
-    (indexes, in_key): (&[u32], bool),
-) -> Vec<(Table, u32, String)> {
-    let through = indexes.iter().copied().chain(in_key.then_some(PRIMARY_INDEX));
-    let keys = through.flat_map(|index| foreign_key::on_table(&pending.catalog, table, Some(index)));
-    let goes = |id: u32| table.foreign_keys.iter().any(|key| key.id == id && key.columns.contains(&at));
-    keys.filter(|(child, id, _)| child.id != table.id || !goes(*id)).collect()
+/// What DROP COLUMN or DROP CONSTRAINT names; `None` for another change. 42703, 42704.
+pub fn dropped_by(table: &Table, operation: &AlterTableOperation) -> SqlResult<Option<Request>> {
+    let (found, if_exists, behavior) = match operation {
+        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
+            let [name] = column_names.as_slice() else { return Err(SqlError::syntax("syntax error in DROP COLUMN")) };
+            (table.place_of(&folded(name)).map(|at| table.column_address(at)), if_exists, drop_behavior)
+        }
+        AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
+            let name = folded(name);
+            (table.constraint_address(&name).ok_or_else(|| constraint::unknown(table, &name)), if_exists, drop_behavior)
+        }
+        _ => return Ok(None),
+    };
+    let mut request = Request { cascade: *behavior == Some(DropBehavior::Cascade), ..Request::default() };
+    request.add(found.map(|address| vec![address]), *if_exists).map(|()| Some(request))
 }
 
-/// Refuses a change of a column that a generated column reads.
-fn check_not_generating(table: &TableDescriptor, name: &str, verb: &str, state: SqlState) -> SqlResult<()> {
-    let reads = |text: &str| expression::parsed(text).is_some_and(|expr| columns_of(&expr).contains(name));
-    match table.columns.iter().find(|column| column.generated.as_deref().is_some_and(reads)) {
-        Some(generated) => Err(SqlError::new(state, format!("cannot {verb} a column used by a generated column"))
-            .with_detail(format!("Column \"{name}\" is used by generated column \"{}\".", generated.name))),
-        None => Ok(()),
+/// 0A000 for another type of a column that a generated column or an object uses, as in PostgreSQL.
+fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
+    let column = &table.columns[at].name;
+    for row in dependency::on(catalog, table.column_address(at)) {
+        let depends = || format!("{} depends on column \"{column}\"", catalog.described(row.dependent));
+        let (by, detail) = match catalog.entity(row.dependent) {
+            Some(Entity::Default(_, other)) if other != at => {
+                let generated = &table.columns[other].name;
+                ("by a generated column", format!("Column \"{column}\" is used by generated column \"{generated}\"."))
+            }
+            Some(Entity::Policy(..)) => ("in a policy definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Trigger => ("in a trigger definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Function => {
+                ("by a function or procedure", depends())
+            }
+            Some(Entity::Object(_)) => ("by a view or rule", depends()),
+            _ => continue,
+        };
+        let message = format!("cannot alter type of a column used {by}");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail));
     }
+    Ok(())
 }
 
 fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
     SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
-}
-
-fn is_cascade(behavior: Option<&DropBehavior>) -> bool {
-    matches!(behavior, Some(DropBehavior::Cascade))
-}
-
-/// 0A000 for another type of a column that an object uses, as in PostgreSQL.
-fn in_use(table: &Table, at: usize, user: &Object, catalog: &CatalogSnapshot) -> SqlResult<SqlError> {
-    let (column, name) = (&table.columns[at].name, object::described(user, catalog)?);
-    let (by, what) = match user.kind {
-        ObjectKind::Trigger => ("in a trigger definition", name),
-        ObjectKind::Function => ("by a function or procedure", name),
-        ObjectKind::Rule => ("by a view or rule", name),
-        _ => ("by a view or rule", format!("rule _RETURN on {name}")),
-    };
-    let message = format!("cannot alter type of a column used {by}");
-    let error = SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
-    Ok(error.with_detail(format!("{what} depends on column \"{column}\"")))
 }
 
 /// 55000.
@@ -735,12 +649,11 @@ pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResu
     }
     for old in sequences {
         let new = SequenceDescriptor { schema: schema.clone(), version: old.version + 1, ..(*old).clone() };
-        pending.put_sequence(&old, Arc::new(new));
+        super::sequence::put(pending, &old, new)?;
     }
-    let mut new = foreign_key::next(table);
-    new.schema = schema;
-    pending.put(Arc::new(new));
-    object::follow(pending, table)
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    pending.put(Arc::new(TableDescriptor { schema, ..foreign_key::next(&table) }));
+    object::follow(pending, &table)
 }
 
 fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {

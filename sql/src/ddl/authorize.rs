@@ -6,18 +6,16 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    CatalogSnapshot, Entity, Table,
     access::{Class, Securable, denied},
     acl,
-    descriptor::PUBLIC_SCHEMA,
     error::{SqlError, SqlResult},
     name::{RelationName, folded, quoted},
-    names,
 };
 use pg::{DatabaseStatement, Defined, ObjectKind, authority::Authority};
 use sqlparser::ast::{
     AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption, DataType, ForeignKeyConstraint,
-    ObjectName, ObjectType, Statement, TableConstraint, Truncate, TruncateIdentityOption,
+    ObjectName, Statement, TableConstraint, Truncate, TruncateIdentityOption,
 };
 
 use super::{Pending, locks};
@@ -49,11 +47,6 @@ pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &ObjectName) -> SqlR
     relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
 }
 
-/// The user must be allowed to drop tables, indexes or sequences.
-pub fn drop(catalog: &CatalogSnapshot, class: Class, names: &[ObjectName]) -> SqlResult<()> {
-    names.iter().filter_map(|name| relation(catalog, class, name)).try_for_each(|found| catalog.check_drop(&found))
-}
-
 /// A statement about tables, indexes and sequences.
 pub fn statement(catalog: &CatalogSnapshot, statement: &Statement) -> SqlResult<()> {
     match statement {
@@ -64,9 +57,6 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Statement) -> SqlResult<
             create.constraints.iter().try_for_each(|definition| constraint(catalog, definition))
         }
         Statement::CreateIndex(create) => owner(catalog, Class::Table, &create.table_name),
-        Statement::Drop { object_type: ObjectType::Table, names, .. } => drop(catalog, Class::Table, names),
-        Statement::Drop { object_type: ObjectType::Index, names, .. } => drop(catalog, Class::Index, names),
-        Statement::Drop { object_type: ObjectType::Sequence, names, .. } => drop(catalog, Class::Sequence, names),
         Statement::Truncate(said) => truncate(catalog, said, statement),
         Statement::AlterTable(alter) => alter_table(catalog, alter),
         Statement::AlterIndex { name, .. } => owner(catalog, Class::Index, name),
@@ -162,28 +152,12 @@ pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u3
     if catalog.is_superuser() {
         return Ok(());
     }
-    if defined.dropped_public {
-        catalog.check_owner(&catalog.securable_schema(PUBLIC_SCHEMA)?)?;
-    }
     if let Some(made) = &defined.made {
         return parts(catalog, made, (id, names));
     }
-    // What depends on a dropped object goes with it, whoever owns it.
-    let follows = |object: &ObjectDescriptor| {
-        object.objects.iter().any(|id| defined.dropped.contains(id))
-            || object.tables.iter().any(|id| defined.dropped_tables.contains(id))
-            || (defined.dropped_public && object.schema == PUBLIC_SCHEMA)
-    };
-    // Only DROP EXTENSION drops an operator class.
-    let is_named = |object: &&Object| !follows(object) && object.kind != ObjectKind::OperatorClass;
-    for object in defined.dropped.iter().filter_map(|id| catalog.object(*id)).filter(is_named) {
-        catalog.check_drop(&holder(catalog, object)?)?;
-    }
-    if defined.dropped_public || !defined.dropped.is_empty() {
-        return Ok(());
-    }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
-        catalog.check_owner(&holder(catalog, object)?)?;
+        let holder = catalog.holder(Entity::Object(object))?;
+        catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))?)?;
         names.object(object.id).iter().try_for_each(|now| parts(catalog, now, (object.id, names)))?;
     }
     defined
@@ -191,17 +165,6 @@ pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u3
         .iter()
         .filter_map(|id| catalog.securable(pg::oids::oid_of(*id)))
         .try_for_each(|found| catalog.check_owner(&found))
-}
-
-/// The object whose owner may change `object`: the object itself, or the relation of a trigger or a rule.
-fn holder(catalog: &CatalogSnapshot, object: &ObjectDescriptor) -> SqlResult<Securable> {
-    let found = match object.kind {
-        ObjectKind::Trigger | ObjectKind::Rule => {
-            names::about(object.id, catalog)?.relation_of(object.id).and_then(|oid| catalog.securable(oid))
-        }
-        _ => Securable::object(object),
-    };
-    found.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))
 }
 
 /// The user must be allowed to use what a new or changed object is made of.

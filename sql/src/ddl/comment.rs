@@ -10,20 +10,19 @@ use catalog::{
     descriptor::PUBLIC_SCHEMA,
     error::{SqlError, SqlResult, SqlState},
     system::{
-        made::{Description, Subject, read_note, subject_in},
-        objects::PG_NAMESPACE_OID,
+        made::{Description, read_note, subject_in},
         oids,
     },
 };
-use pg::{ObjectKind, comment::Commented};
+use pg::{Address, ObjectKind, comment::Commented, dependencies::PG_NAMESPACE};
 
 use super::Pending;
 
 /// The subject of a comment, and the object whose owner may comment. `None` for a subject that has no notes.
-pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Option<(Subject, Securable)>> {
+pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         Commented::Schema(name) if name == PUBLIC_SCHEMA => {
-            let subject = Subject { class: PG_NAMESPACE_OID, oid: oids::PUBLIC_NAMESPACE, column: 0 };
+            let subject = Address { class: PG_NAMESPACE, oid: oids::PUBLIC_NAMESPACE, column: 0 };
             return Ok(Some((subject, catalog.securable_schema(name)?)));
         }
         Commented::Schema(_) => return Ok(None),
@@ -39,12 +38,12 @@ pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Optio
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
     let id = pg::oids::id_of(holder.oid).ok_or_else(|| SqlError::unsupported("a comment on a system table"))?;
-    let subject = catalog.by_id(id).map_or(Ok(Subject::relation(holder.oid)), |table| subject_in(table, commented))?;
+    let subject = catalog.by_id(id).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
     Ok(Some((subject, holder)))
 }
 
 /// Keeps a comment under the new id `id`, in the place of the comment before. 42501 unless the user owns the holder.
-pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Subject, Securable), text: String) -> SqlResult<()> {
+pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
     catalog.check_owner(&holder)?;
     let is_older = |note: &&Object| read_note(&catalog, note).is_some_and(|said| said.subject == subject);

@@ -1,11 +1,11 @@
-//! ALTER TABLE … ADD, DROP and VALIDATE CONSTRAINT.
+//! ALTER TABLE … ADD and VALIDATE CONSTRAINT.
 
 use std::{sync::Arc, time::Duration};
 
 use catalog::{
     Table, TableDescriptor,
-    descriptor::{CheckDescriptor, PRIMARY_INDEX},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     name::folded,
     store::{self, rows_of},
@@ -189,8 +189,12 @@ fn names_of(table: &TableDescriptor) -> Vec<String> {
     checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
 }
 
-fn unknown(table: &TableDescriptor, name: &str) -> String {
-    format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name)
+/// 42704.
+pub(super) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
+    SqlError::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
+    )
 }
 
 /// VALIDATE CONSTRAINT. Whoever writes keeps the constraint already, so nobody is held.
@@ -217,7 +221,7 @@ pub async fn validate(
             );
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, unknown(table, name)));
+        return Err(unknown(table, name));
     };
     if key.validated {
         return Ok(());
@@ -227,102 +231,4 @@ pub async fn validate(
     new.foreign_keys.iter_mut().filter(|known| known.name == name).for_each(|known| known.validated = true);
     pending.put(Arc::new(new));
     Ok(())
-}
-
-/// How DROP CONSTRAINT was said.
-#[derive(Clone, Copy, Debug)]
-pub struct Dropping {
-    /// IF EXISTS.
-    pub if_exists: bool,
-    /// CASCADE.
-    pub cascade: bool,
-}
-
-/// DROP CONSTRAINT, with notices. 2BP01 for a unique one that foreign keys lean on, unless they may go, too.
-pub async fn drop(
-    gateway: &Arc<Gateway>,
-    pending: &mut Pending,
-    table: &Table,
-    (name, how, alone): (&str, Dropping, &Alone),
-) -> SqlResult<Vec<SqlError>> {
-    if let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) {
-        foreign_key::remove(pending, table.id, &[key.id]);
-        return Ok(Vec::new());
-    }
-    if table.checks.iter().any(|check| check.name == name) {
-        let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-        new.checks.retain(|check| check.name != name);
-        pending.put(Arc::new(new));
-        return Ok(Vec::new());
-    }
-    if table.primary_key.as_deref() == Some(name) {
-        let keys = leaning(pending, table, PRIMARY_INDEX, name, how.cascade)?;
-        drop_keys(pending, &keys);
-        let notices = cascades(&dependents(&keys, ""));
-        let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
-        return primary_key::drop(gateway, pending, &table, alone).await.map(|()| notices);
-    }
-    let Some(index) = table.indexes.iter().find(|index| index.constraint && index.name == name) else {
-        let message = unknown(table, name);
-        if how.if_exists {
-            let message = format!("{message}, skipping");
-            return Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)]);
-        }
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-    };
-    let keys = leaning(pending, table, index.id, name, how.cascade)?;
-    index::remove(pending, table, index.id);
-    drop_keys(pending, &keys);
-    Ok(cascades(&dependents(&keys, "")))
-}
-
-/// Foreign keys that lean on an index; 2BP01 when there are some and they may not go.
-fn leaning(
-    pending: &Pending,
-    table: &TableDescriptor,
-    index: u32,
-    name: &str,
-    cascade: bool,
-) -> SqlResult<Vec<(Table, u32, String)>> {
-    let keys = foreign_key::on_table(&pending.catalog, table, Some(index));
-    if keys.is_empty() || cascade {
-        return Ok(keys);
-    }
-    let what = format!("constraint {name} on table {}", table.name);
-    Err(depended_on(&what, &dependents(&keys, &format!("index {name}"))))
-}
-
-/// Foreign keys that depend on something.
-pub fn dependents(keys: &[(Table, u32, String)], on: &str) -> Vec<Dependent> {
-    keys.iter().map(|(child, _, name)| (format!("constraint {name} on table {}", child.name), on.to_owned())).collect()
-}
-
-/// Something that depends on something else: how messages name the one and the other.
-pub type Dependent = (String, String);
-
-/// 2BP01 for something that others depend on.
-pub fn depended_on(what: &str, others: &[Dependent]) -> SqlError {
-    let line = |(other, on): &Dependent| format!("{other} depends on {on}");
-    let message = format!("cannot drop {what} because other objects depend on it");
-    SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-        .with_detail(others.iter().map(line).collect::<Vec<_>>().join("\n"))
-        .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
-}
-
-/// Takes foreign keys away with what they depend on.
-pub fn drop_keys(pending: &mut Pending, keys: &[(Table, u32, String)]) {
-    keys.iter().for_each(|(child, key, _)| foreign_key::remove(pending, child.id, &[*key]));
-}
-
-/// Says what has gone with something.
-pub fn cascades(others: &[Dependent]) -> Vec<SqlError> {
-    let notice = |message| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
-    match others {
-        [] => Vec::new(),
-        [(one, _)] => vec![notice(format!("drop cascades to {one}"))],
-        many => {
-            let detail: Vec<String> = many.iter().map(|(one, _)| format!("drop cascades to {one}")).collect();
-            vec![notice(format!("drop cascades to {} other objects", many.len())).with_detail(detail.join("\n"))]
-        }
-    }
 }

@@ -64,7 +64,7 @@ pub fn of_table(snapshot: &Arc<CatalogSnapshot>, table: &Table, like: &Like, new
         all.after.extend(indexes(table, new));
     }
     if like.comments {
-        let said = made::descriptions(snapshot, Some(oids::of(table.id)));
+        let said = made::descriptions(snapshot, Some(oids::of(table.id))).unwrap_or_default();
         for (_, column) in table.visible() {
             let is_it =
                 |one: &&made::Description| one.subject.oid == oids::of(table.id) && one.subject.column == column.id;

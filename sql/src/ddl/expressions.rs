@@ -1,24 +1,28 @@
-//! Tables keep their defaults, checks and index keys as text. This module keeps those texts valid when a type or a function changes.
+//! Tables keep their defaults, checks and index keys as text. This module keeps those texts valid when a type, a function or a sequence changes.
 
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
-    names,
+    Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Sequence, Table, TableDescriptor, dependency,
+    error::{SqlError, SqlResult},
+    name::quoted,
+    system::oids,
 };
 use pg::ObjectKind;
 
-use super::{Pending, foreign_key, object::described};
+use super::{Pending, foreign_key};
 use crate::row_engine::Expression;
+
+fn moved(text: &str, old: &Object, new: (&str, &str)) -> SqlResult<String> {
+    Ok(pg::qualifiers::with_moved(text, old.kind == ObjectKind::Function, (&old.schema, &old.name), new)?)
+}
 
 /// The expressions of a table that may name a type or a function.
 fn naming<'a>(table: &'a Table, object: &Object) -> Vec<&'a str> {
     if !matches!(object.kind, ObjectKind::Type | ObjectKind::Function) {
         return Vec::new();
     }
-    let name = (object.name.as_str(), "?");
-    let is_named = |text: &&str| pg::definitions::with_new_name(text, object.kind, name).is_ok_and(|new| new != *text);
+    let is_named = |text: &&str| moved(text, object, (&object.schema, "?")).is_ok_and(|new| new != *text);
     table.expressions().filter(is_named).collect()
 }
 
@@ -52,7 +56,7 @@ pub fn follow(pending: &mut Pending, old: &Object) -> SqlResult<()> {
     let broken: Vec<Table> = pending.catalog.tables().filter(|table| compile(table, old).is_err()).cloned().collect();
     for table in broken {
         let mut new = foreign_key::next(&table);
-        mend(&mut new, &table, |text| Ok(pg::definitions::with_new_name(text, old.kind, (&old.name, &now.name))?))?;
+        mend(&mut new, &table, |text| moved(text, old, (&now.schema, &now.name)))?;
         pending.put(Arc::new(new));
         pending.catalog.by_id(table.id).into_iter().try_for_each(|table| compile(table, &now)).map_err(|error| {
             SqlError::unsupported(format!("such a change of what table {} names", table.name))
@@ -62,40 +66,39 @@ pub fn follow(pending: &mut Pending, old: &Object) -> SqlResult<()> {
     Ok(())
 }
 
-/// 2BP01 when an expression of a table needs an object that has been dropped. 0A000 for a column of a dropped type.
-pub fn check_dropped(before: &CatalogSnapshot, now: &CatalogSnapshot, object: &Object) -> SqlResult<()> {
-    for table in now.tables() {
-        let mut columns = table.visible().map(|(_, column)| column);
-        if let Some(column) =
-            columns.find(|column| pg::oids::object_of(column.column_type.pg_type.oid()) == Some(object.id))
-        {
-            return Err(SqlError::unsupported(format!("CASCADE to column {} of table {}", column.name, table.name)));
-        }
-        let holds = |text, catalog| Expression::described(text, table, catalog).is_ok();
-        if let Some(text) = naming(table, object).into_iter().find(|text| !holds(*text, now) && holds(*text, before)) {
-            let name = described(object, before)?;
-            let message = format!("cannot drop {name} because other objects depend on it");
-            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_detail(format!("expression {text} of table {} depends on {name}", table.name))
-                .with_hint("Drop the default, the constraint or the index first."));
-        }
-    }
-    Ok(())
-}
-
-/// 2BP01 when the expression of a default names a sequence that has been dropped or renamed.
-pub fn check_drawn(now: &CatalogSnapshot, sequence: &Sequence) -> SqlResult<()> {
-    for table in now.tables() {
-        let Some(column) = table.columns.iter().find(|column| column.drawing_default().is_some()) else { continue };
-        if names::of_table(table, now).is_err() {
-            let name = format!("sequence {}", sequence.name);
-            let message = format!("cannot drop or rename {name} because other objects depend on it");
-            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_detail(format!(
-                    "default value for column {} of table {} depends on {name}",
-                    column.name, table.name
-                ))
-                .with_hint("Drop the default first."));
+/// Writes the new schema and name of a sequence into the expressions and the objects that draw from it.
+pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
+    let Some(now) =
+        pending.catalog.sequence(old.id).map(|now| format!("{}.{}", quoted(&now.schema), quoted(&now.name)))
+    else {
+        return Ok(());
+    };
+    let is_old = |said: &str| {
+        let (schema, name) = oids::relation_name(said);
+        name == old.name && schema.is_none_or(|schema| schema == old.schema)
+    };
+    let change = |text: &mut String| {
+        pg::qualifiers::with_named(text, |said| is_old(said).then(|| now.clone())).map(|changed| *text = changed)
+    };
+    for row in dependency::on(before, Address::relation(oids::of(old.id))) {
+        let catalog = Arc::clone(&pending.catalog);
+        match catalog.entity(row.dependent) {
+            Some(Entity::Object(object)) => {
+                let mut new = ObjectDescriptor { version: object.version + 1, ..ObjectDescriptor::clone(object) };
+                new.statements.iter_mut().try_for_each(change)?;
+                pending.put_object(Arc::new(new));
+            }
+            Some(Entity::Default(table, at)) => {
+                let mut new = foreign_key::next(table);
+                new.columns[at].default.iter_mut().try_for_each(change)?;
+                pending.put(Arc::new(new));
+            }
+            _ => {
+                return Err(SqlError::unsupported(format!(
+                    "another name for a sequence that {} uses",
+                    catalog.described(row.dependent)
+                )));
+            }
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! CREATE, ALTER, DROP and COMMENT ON EXTENSION (PostgreSQL 38.17).
+//! CREATE, ALTER and COMMENT ON EXTENSION (PostgreSQL 38.17).
 //!
 //! The objects of an extension are made by its script, as a user would make them, and know the extension that they came with: they go
 //! with it, and not without it.
@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
     acl,
-    descriptor::{PUBLIC_SCHEMA, SpecialIndex},
+    descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
     names,
     protection::Protection,
 };
@@ -20,7 +19,7 @@ use pg::{
     extensions::{Create, Extension, Statement},
 };
 
-use super::{Pending, constraint, foreign_key, object};
+use super::Pending;
 use crate::gateway::Gateway;
 
 /// The extension that every database has.
@@ -35,9 +34,7 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
         Statement::Create(create) => self::create(gateway, pending, &create, facts).await,
-        Statement::Drop { names, if_exists, cascade } => {
-            drop(gateway, pending, (&names, if_exists, cascade), facts).await
-        }
+        Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
         Statement::Update { name, version } => {
             let (_, known) = resolve(&pending.catalog, &name)?;
             check_version(known, version.as_deref())?;
@@ -60,7 +57,7 @@ fn notice(state: SqlState, message: String) -> SqlError {
 }
 
 /// An installed extension; 42704 when there is none of that name, 42501 unless the user owns it.
-fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
+pub(super) fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
@@ -166,118 +163,4 @@ async fn create(
         pending.protect(&view, Protection { acl: Some(acl::Acl::of(initial.owner, &granted)), ..initial });
     }
     Ok(Vec::new())
-}
-
-/// DROP EXTENSION, by statements that drop its members one after the other.
-async fn drop(
-    gateway: &Gateway,
-    pending: &mut Pending,
-    (names, if_exists, cascade): (&[String], bool, bool),
-    facts: &pg::Facts,
-) -> SqlResult<Vec<SqlError>> {
-    let mut notices = Vec::new();
-    for name in names {
-        let extension = match resolve(&pending.catalog, name) {
-            Ok((extension, _)) => extension,
-            Err(error) if if_exists && error.sqlstate == SqlState::UNDEFINED_OBJECT => {
-                notices.push(notice(SqlState::SUCCESS, format!("{}, skipping", error.message)));
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        let members: Vec<Object> =
-            pending.catalog.objects().filter(|known| known.extension == Some(extension.id)).cloned().collect();
-        check_columns(&pending.catalog, &members, (name, cascade))?;
-        for member in &members {
-            pending.put_object(Arc::new(ObjectDescriptor { extension: None, ..(**member).clone() }));
-            // The extension's owner drops the members.
-            let own = Protection { owner: pending.catalog.user(), ..Protection::default() };
-            Securable::object(member).iter().for_each(|member| pending.protect(member, own.clone()));
-        }
-        for member in members.iter().rev() {
-            notices.extend(drop_indexes(pending, member, (name, cascade))?);
-            let statement = format!("{}{}", dropping(member, pending)?, if cascade { " CASCADE" } else { "" });
-            // The statement names the extension's types without their schema.
-            let facts = pg::Facts { schemas: member.path.clone(), ..facts.clone() };
-            let gone = Box::pin(object::define(gateway, pending, &statement, &facts)).await;
-            notices.extend(gone.map_err(|error| match error.sqlstate {
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST => {
-                    error.with_message(format!("cannot drop extension {name} because other objects depend on it"))
-                }
-                _ => error,
-            })?);
-        }
-        pending.drop_object(extension.id);
-    }
-    Ok(notices)
-}
-
-/// Refuses to drop an extension whose types have columns: 2BP01, and 0A000 with CASCADE.
-fn check_columns(catalog: &CatalogSnapshot, members: &[Object], (extension, cascade): (&str, bool)) -> SqlResult<()> {
-    let mut lines = Vec::new();
-    for table in catalog.tables() {
-        for (_, column) in table.visible() {
-            let of = column.column_type.pg_type;
-            if members.iter().any(|member| pg::oids::object_of(of.oid()) == Some(member.id)) {
-                lines.push((
-                    format!("column {} of table {}", column.name, table.name),
-                    format!("type {}", of.sql_name()),
-                ));
-            }
-        }
-    }
-    match lines.first() {
-        None => Ok(()),
-        Some((column, _)) if cascade => Err(SqlError::unsupported(format!("CASCADE to {column}"))),
-        Some(_) => Err(constraint::depended_on(&format!("extension {extension}"), &lines)),
-    }
-}
-
-/// Drops indexes that have an operator class. 2BP01 when they may not go.
-fn drop_indexes(
-    pending: &mut Pending,
-    class: &ObjectDescriptor,
-    (extension, cascade): (&str, bool),
-) -> SqlResult<Vec<SqlError>> {
-    let uses = |index: &SpecialIndex| {
-        let name = format!("{}.{}", quoted(&class.schema), quoted(&class.name));
-        let mut words = index.definition.split([' ', ',', ')']);
-        class.kind == ObjectKind::OperatorClass && words.any(|word| word == name)
-    };
-    let on = || format!("operator class {} for access method {}", class.name, method_of(class));
-    let using = |table: &&Table| table.special_indexes.iter().any(uses);
-    let tables: Vec<Table> = pending.catalog.tables().filter(using).cloned().collect();
-    let used = tables.iter().flat_map(|table| table.special_indexes.iter().filter(|index| uses(index)));
-    let lines: Vec<_> = used.map(|index| (format!("index {}", index.name), on())).collect();
-    if !lines.is_empty() && !cascade {
-        return Err(constraint::depended_on(&format!("extension {extension}"), &lines));
-    }
-    for table in tables {
-        let mut new = foreign_key::next(&table);
-        super::special_index::remove(pending, &mut new, uses);
-        pending.put(Arc::new(new));
-    }
-    Ok(constraint::cascades(&lines))
-}
-
-/// The access method of an operator class.
-pub(super) fn method_of(class: &ObjectDescriptor) -> &str {
-    let text = class.statements.first().map_or("", String::as_str);
-    text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
-}
-
-/// The statement that drops an object.
-fn dropping(object: &ObjectDescriptor, pending: &Pending) -> SqlResult<String> {
-    let schema = quoted(&object.schema);
-    if object.kind == ObjectKind::OperatorClass {
-        return Ok(format!("DROP OPERATOR FAMILY {schema}.{} USING {}", object.name, method_of(object)));
-    }
-    if object.kind == ObjectKind::Type {
-        return Ok(format!("DROP TYPE {schema}.{}", object.name));
-    }
-    let signature = names::about(object.id, &pending.catalog)?.signature(object.id).unwrap_or_default();
-    // The second word of CREATE FUNCTION, CREATE AGGREGATE or CREATE OPERATOR.
-    let kind = object.statements.first().and_then(|text| text.split_whitespace().nth(1));
-    let kind = kind.filter(|kind| matches!(*kind, "AGGREGATE" | "OPERATOR")).unwrap_or("FUNCTION");
-    Ok(format!("DROP {kind} {schema}.{signature}"))
 }

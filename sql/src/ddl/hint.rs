@@ -94,7 +94,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     let classes =
         create.columns.iter().map(|column| Some(RelationName::new(column.operator_class.as_ref()?).ok()?.name));
     let classes =
-        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::named(name).is_some()).unwrap_or_default()));
+        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
     table.annotate(
         Topic::OperatorClasses,
         id,

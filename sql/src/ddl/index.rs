@@ -1,4 +1,4 @@
-//! CREATE INDEX, UNIQUE constraints, DROP INDEX.
+//! CREATE INDEX and UNIQUE constraints.
 //!
 //! The table is locked: against writers while an index is built, against everybody when one is dropped. Nobody reads the entries before the
 //! descriptor is committed, and without it they are garbage (`fill`). CREATE INDEX CONCURRENTLY lets writers go on, and none of
@@ -30,14 +30,10 @@ use futures::FutureExt;
 use kv::{CommitOptions, Floor};
 use sqlparser::ast::{
     CreateIndex, Expr, Ident, IndexColumn as IndexColumnAst, IndexType, KeyOrIndexDisplay, NullsDistinctOption,
-    ObjectName, OrderBySort, UniqueConstraint,
+    OrderBySort, UniqueConstraint,
 };
 
-use super::{
-    Pending,
-    constraint::{self, Alone},
-    fill, foreign_key, special_index, validate,
-};
+use super::{Pending, constraint::Alone, fill, foreign_key, special_index, validate};
 use crate::{codec::IndexCodec, gateway::Gateway, table_locks::Ask};
 
 /// Pause between two attempts to change the catalog.
@@ -475,55 +471,6 @@ pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Op
     let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
     let index = table.indexes.iter().find(|index| index.name == name.name);
     Some((Arc::clone(table), index.map(|index| index.id)))
-}
-
-/// DROP INDEX; notices for those that are missing under IF EXISTS.
-pub fn drop_indexes(pending: &mut Pending, names: &[ObjectName], if_exists: bool) -> SqlResult<Vec<SqlError>> {
-    let mut notices = Vec::new();
-    for name in names {
-        let name = RelationName::new(name)?;
-        if special_index::drop(pending, &name) {
-            continue;
-        }
-        let Some((table, index)) = find(&pending.catalog, &name) else {
-            if if_exists {
-                let message = format!("index \"{}\" does not exist, skipping", name.name);
-                notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-                continue;
-            }
-            let message = format!("index \"{}\" does not exist", name.shown());
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-        };
-        let constraint = index.is_none_or(|id| table.indexes.iter().any(|known| known.id == id && known.constraint));
-        let Some(index) = index.filter(|_| !constraint) else {
-            let (index, table) = (&name.name, &table.name);
-            let message = format!("cannot drop index {index} because constraint {index} on table {table} requires it");
-            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint(format!("You can drop constraint {index} on table {table} instead.")));
-        };
-        let keys = foreign_key::on_table(&pending.catalog, &table, Some(index));
-        if !keys.is_empty() {
-            let what = format!("index {}", name.name);
-            return Err(constraint::depended_on(&what, &constraint::dependents(&keys, &what)));
-        }
-        remove(pending, &table, index);
-        if table.family.partitioned_by.is_some() {
-            remove_below(pending, &table, index);
-        }
-    }
-    Ok(notices)
-}
-
-/// Takes away what partitions have for an index of their table, as that was.
-fn remove_below(pending: &mut Pending, table: &Table, index: u32) {
-    let Some(gone) = table.indexes.iter().find(|known| known.id == index) else { return };
-    let below: Vec<Table> = pending.catalog.descendants(table.id).into_iter().skip(1).cloned().collect();
-    for partition in below {
-        let own = partition.indexes.iter().find(|own| own.is_like((&partition, table), gone)).map(|own| own.id);
-        if let Some(own) = own {
-            remove(pending, &partition, own);
-        }
-    }
 }
 
 /// Takes an index away.

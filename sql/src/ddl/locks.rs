@@ -3,20 +3,21 @@
 //! Names that mean nothing lock nothing: the statement itself says so, or skips them.
 
 use sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, DropBehavior,
-    Expr, ObjectName, ObjectType, Statement, TableConstraint,
+    AlterColumnOperation, AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, Expr, ObjectName,
+    Statement, TableConstraint,
 };
 
 use catalog::{
-    CatalogSnapshot, Table, TableDescriptor,
+    CatalogSnapshot, Entity, Table, TableDescriptor,
     access::Securable,
     acl,
+    dependency::Closure,
     name::{RelationName, folded},
     table_locks::Mode,
 };
-use pg::{TableAction, TableChange};
+use pg::{ObjectKind, TableAction, TableChange};
 
-use super::foreign_key;
+use super::{alter, drop::Request};
 
 /// Ids of tables and how they are locked, in the order of the statement.
 pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
@@ -26,15 +27,6 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
         Statement::CreateIndex(create) => {
             let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
             locks.named(&create.table_name, mode);
-        }
-        Statement::Drop { object_type: ObjectType::Table, names, cascade, .. } => {
-            names.iter().for_each(|name| locks.drop_table(name, *cascade));
-        }
-        Statement::Drop { object_type: ObjectType::Index, names, .. } => {
-            names.iter().for_each(|name| locks.index(name));
-        }
-        Statement::Drop { object_type: ObjectType::Sequence, names, cascade: true, .. } => {
-            names.iter().for_each(|name| locks.drawing_from(name));
         }
         Statement::Truncate(truncate) => {
             let cascade = matches!(truncate.cascade, Some(CascadeOption::Cascade));
@@ -89,7 +81,14 @@ pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, M
     locks.found
 }
 
-/// The same of a statement about other objects. A trigger comes and goes between two writers of its table.
+/// The locks of a DROP: on each table that goes or changes.
+pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut locks = Locks { catalog, found: Vec::new() };
+    locks.dropped(request);
+    locks.found
+}
+
+/// The same of a statement about other objects. A trigger comes between two writers of its table.
 pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     if let Some(relabel) = super::label::Relabel::of(sql) {
         return relabel.locks(catalog);
@@ -172,46 +171,36 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// Tables on the other side of foreign keys that go are changed, too.
-    fn drop_table(&mut self, name: &ObjectName, cascade: bool) {
-        let Some(table) = self.named(name, Mode::AccessExclusive) else { return };
-        for parent in table.family.parents.iter().filter_map(|id| self.catalog.by_id(*id)) {
-            self.add(parent.id, Mode::AccessExclusive);
-            self.defaults(parent);
-        }
-        for table in self.catalog.descendants(table.id) {
-            self.add(table.id, Mode::AccessExclusive);
-            self.parents(table);
-            if cascade {
-                self.children(table, None);
+    /// The named tables come first, so that two statements lock them in the order of their texts.
+    fn dropped(&mut self, request: &Request) {
+        let catalog = self.catalog;
+        let Ok(closure) = Closure::of(catalog, &request.named) else { return };
+        for address in request.named.iter().copied().chain(closure.addresses().rev()) {
+            let Some(entity) = catalog.entity(address) else { continue };
+            entity.table().into_iter().for_each(|table| self.add(table.id, Mode::AccessExclusive));
+            match entity {
+                Entity::Table(table) => {
+                    for parent in table.family.parents.iter().filter_map(|id| catalog.by_id(*id)) {
+                        self.add(parent.id, Mode::AccessExclusive);
+                        self.defaults(parent);
+                    }
+                }
+                // Foreign keys name the columns of their parent by position.
+                Entity::Column(table, _) => self.children(table),
+                Entity::Constraint(table, name) => {
+                    let keys = table.foreign_keys.iter().filter(|key| key.name == name);
+                    keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
+                }
+                Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
+                    object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
+                }
+                _ => {}
             }
         }
     }
 
-    fn parents(&mut self, table: &TableDescriptor) {
-        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
-    }
-
-    fn children(&mut self, table: &TableDescriptor, index: Option<u32>) {
-        for (child, _, _) in foreign_key::on_table(self.catalog, table, index) {
-            self.add(child.id, Mode::AccessExclusive);
-        }
-    }
-
-    fn index(&mut self, name: &ObjectName) {
-        let Ok(name) = RelationName::new(name) else { return };
-        if let Some(table) = self.catalog.table_of_index(name.schema.as_deref(), &name.name) {
-            self.below(table.id, Mode::AccessExclusive);
-        }
-    }
-
-    fn drawing_from(&mut self, name: &ObjectName) {
-        let Ok(name) = RelationName::new(name) else { return };
-        let Ok(sequence) = self.catalog.resolve_sequence(name.schema.as_deref(), &name.name) else { return };
-        let draws = |table: &&Table| table.columns.iter().any(|column| column.sequence == Some(sequence.id));
-        for table in self.catalog.tables().filter(draws) {
-            self.add(table.id, Mode::AccessExclusive);
-        }
+    fn children(&mut self, table: &TableDescriptor) {
+        table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
     }
 
     fn truncate(&mut self, name: &ObjectName, cascade: bool) {
@@ -246,9 +235,9 @@ impl<'a> Locks<'a> {
                     let key = table.foreign_keys.iter().find(|key| key.name == name);
                     key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
                 }
-                AlterTableOperation::DropConstraint { name, drop_behavior, .. } => {
+                AlterTableOperation::DropConstraint { .. } | AlterTableOperation::DropColumn { .. } => {
                     self.add(table.id, Mode::AccessExclusive);
-                    self.drop_constraint(table, &folded(name), matches!(drop_behavior, Some(DropBehavior::Cascade)));
+                    alter::dropped_by(table, operation).iter().flatten().for_each(|request| self.dropped(request));
                 }
                 AlterTableOperation::AddColumn { column_def, .. } => {
                     self.add(table.id, Mode::AccessExclusive);
@@ -264,24 +253,10 @@ impl<'a> Locks<'a> {
                     ..
                 } => {
                     self.add(table.id, Mode::AccessExclusive);
-                    self.children(table, None);
-                }
-                AlterTableOperation::DropColumn { .. } => {
-                    self.add(table.id, Mode::AccessExclusive);
-                    self.parents(table);
-                    self.children(table, None);
+                    self.children(table);
                 }
                 _ => self.add(table.id, Mode::AccessExclusive),
             }
-        }
-    }
-
-    fn drop_constraint(&mut self, table: &TableDescriptor, name: &str, cascade: bool) {
-        let key = table.foreign_keys.iter().find(|key| key.name == name);
-        key.into_iter().for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
-        let index = table.indexes.iter().find(|index| index.name == name);
-        if let Some(index) = index.filter(|_| cascade) {
-            self.children(table, Some(index.id));
         }
     }
 }

@@ -18,11 +18,11 @@ use catalog::{
 use pg::ObjectKind;
 use sqlparser::ast::ObjectName;
 
-use super::{Pending, drop_table, foreign_key, object};
+use super::{Pending, foreign_key, object};
 use crate::gateway::Gateway;
 
 /// How the names of their queries begin, which no statement says.
-pub const QUERY: &str = "flaredb_query_";
+const QUERY: &str = "flaredb_query_";
 
 /// A step on the way to a new or refreshed materialized view, or its end.
 pub enum Change<'a> {
@@ -42,30 +42,13 @@ pub enum Change<'a> {
         /// It has rows.
         populated: bool,
     },
-    /// DROP MATERIALIZED VIEW.
-    Drop {
-        /// Which ones.
-        names: &'a [ObjectName],
-        /// IF EXISTS.
-        if_exists: bool,
-        /// CASCADE.
-        cascade: bool,
-    },
 }
 
 /// How the change locks tables.
 pub fn locks(change: &Change<'_>, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let (names, mode) = match change {
-        Change::Open { name, anew: true } => (std::slice::from_ref(*name), Mode::AccessExclusive),
-        Change::Open { name, anew: false } => (std::slice::from_ref(*name), Mode::Exclusive),
-        Change::Close { .. } => return Vec::new(),
-        Change::Drop { names, .. } => (*names, Mode::AccessExclusive),
-    };
-    let table = |name: &ObjectName| {
-        let name = RelationName::new(name).ok()?;
-        catalog.resolve(name.schema.as_deref(), &name.name).ok().map(|table| (table.id, mode))
-    };
-    names.iter().filter_map(table).collect()
+    let Change::Open { name, anew } = change else { return Vec::new() };
+    let mode = if *anew { Mode::AccessExclusive } else { Mode::Exclusive };
+    Vec::from_iter(resolve(catalog, name).map(|table| (table.id, mode)))
 }
 
 /// Makes the change in `pending`; notices for the client.
@@ -106,9 +89,6 @@ pub async fn run(
                 }
                 None => Ok(Vec::new()),
             }
-        }
-        Change::Drop { names, if_exists, cascade } => {
-            drop_table::drop(pending, names, (*if_exists, *cascade), drop_table::Kind::MaterializedView)
         }
     }
 }

@@ -28,7 +28,7 @@ pub mod database;
 pub mod default;
 pub mod definition;
 pub mod domain;
-pub mod drop_table;
+pub mod drop;
 mod expressions;
 pub mod extension;
 pub mod family;

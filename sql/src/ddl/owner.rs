@@ -16,7 +16,7 @@ use catalog::{
 };
 use pg::oids::{id_of, object_of};
 
-use super::{Pending, grant, object, policy};
+use super::{Pending, grant};
 
 /// Gives the new objects of a statement their owner and default privileges, and removes the records of dropped objects.
 /// 42501 when the user may not put an object where it is now.
@@ -80,13 +80,12 @@ fn forget_dropped(pending: &mut Pending) {
             (_, Some(id)) => now.object(id).is_some(),
             (None, None) => true,
         };
-        let has_parts = !protection.columns.is_empty() || !protection.policies.is_empty();
+        let has_parts = !protection.columns.is_empty();
         if !is_there {
             pending.put_protection((scope, oid), None);
         } else if let Some(table) = id_of(oid).and_then(|id| now.by_id(id)).filter(|_| has_parts) {
             let mut protection = Protection::clone(protection);
             protection.columns.retain(|number, _| table.visible().any(|(_, column)| column.id == *number));
-            policy::drop_broken(pending, &mut protection);
             pending.protect(&Securable::table(table), protection);
         }
     }
@@ -207,17 +206,11 @@ pub fn reassign(pending: &mut Pending, role: u32, to: u32) -> SqlResult<()> {
 }
 
 /// An object as messages about dependencies name it.
-pub fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
-    let typed = object_of(object.oid).and_then(|id| catalog.object(id));
-    let typed = typed.filter(|known| matches!(known.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
-    let hidden = object
-        .schema
-        .as_ref()
-        .filter(|schema| !object.is_builtin() && !catalog.searched().schemas().any(|known| known == *schema));
-    let schema = hidden.map_or_else(String::new, |schema| format!("{}.", quoted(schema)));
-    match typed.and_then(|typed| object::described(typed, catalog).ok()) {
-        Some(shown) => shown.replacen(' ', &format!(" {schema}"), 1),
-        None => format!("{} {schema}{}", object.class.noun(), quoted(&object.name)),
+fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
+    let is_plain = object.is_builtin() || object.class == Class::Database;
+    match catalog.addresses_of(object).ok().filter(|_| !is_plain).and_then(|all| all.first().copied()) {
+        Some(address) => catalog.described(address),
+        None => format!("{} {}", object.class.noun(), quoted(&object.name)),
     }
 }
 

@@ -151,36 +151,3 @@ async fn keep_condition(
     }));
     Ok(made.id)
 }
-
-/// Drops the policies that have lost a condition to CASCADE.
-pub fn drop_broken(pending: &mut Pending, protection: &mut Protection) {
-    let is_broken = |policy: &mut Policy| policy.conditions().any(|id| pending.catalog.object(id).is_none());
-    let broken: Vec<Policy> = protection.policies.extract_if(.., is_broken).collect();
-    broken.iter().flat_map(Policy::conditions).for_each(|id| pending.drop_object(id));
-}
-
-/// The policy of a condition, as messages name it.
-pub fn described(catalog: &CatalogSnapshot, condition: &ObjectDescriptor) -> String {
-    let Some(table) = condition.rule_of.and_then(|id| catalog.by_id(id)) else { return "policy".to_owned() };
-    let protection = catalog.protection(&Securable::table(table));
-    let policy = protection.policies.iter().find(|policy| policy.conditions().any(|id| id == condition.id));
-    format!("policy {} on table {}", policy.map_or("", |policy| &policy.name), table.name)
-}
-
-/// A message of the crate `pg`, with policies in the place of their hidden views.
-pub fn reworded(catalog: &CatalogSnapshot, report: SqlError) -> SqlError {
-    let reword = |text: &str| {
-        let named =
-            catalog.objects().filter(|object| object.kind == ObjectKind::Condition && text.contains(&object.name));
-        let text = named.fold(text.to_owned(), |text, view| {
-            text.replace(&format!("view {INFORMATION_SCHEMA}.{}", view.name), &described(catalog, view))
-        });
-        let mut lines: Vec<&str> = text.lines().collect();
-        lines.dedup();
-        lines.join("\n")
-    };
-    let [message, detail] = [Some(&report.message), report.detail.as_ref()]
-        .map(|text| text.filter(|text| text.contains(CONDITION)).map(|text| reword(text)));
-    let report = message.into_iter().fold(report, SqlError::with_message);
-    detail.into_iter().fold(report, SqlError::with_detail)
-}

@@ -1,11 +1,11 @@
-//! CREATE, ALTER and DROP SEQUENCE, and the sequences of serial and identity columns.
+//! CREATE and ALTER SEQUENCE, and the sequences of serial and identity columns.
 
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, Table,
+    CatalogSnapshot, Sequence, SequenceDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{RelationName, folded, quoted},
+    name::{RelationName, folded},
     sequence::{Options, Owner},
     store,
     types::PgType,
@@ -191,7 +191,7 @@ async fn alter(
     let said = &statement.options;
     let mut new = altered(&old, said)?;
     if let Some(column) = &said.owner {
-        if identity_of(&pending.catalog, &old).is_some() {
+        if is_of_identity(&pending.catalog, &old) {
             let error = SqlError::unsupported("another owner for the sequence of an identity column");
             return Err(error);
         }
@@ -209,11 +209,7 @@ async fn alter(
         }
         new.name.clone_from(name);
     }
-    pending.put_sequence(&old, Arc::new(new));
-    if said.rename.is_some() {
-        rename_in_defaults(pending, &old);
-    }
-    Ok(None)
+    put(pending, &old, new).map(|()| None)
 }
 
 /// ALTER SEQUENCE … SET SCHEMA. 0A000 for the sequence of a column.
@@ -231,27 +227,14 @@ pub fn move_to(pending: &mut Pending, old: &Sequence, schema: &str) -> SqlResult
     if schema != old.schema && pending.catalog.has_relation(&schema, &old.name) {
         return Err(store::duplicate_relation(&old.name));
     }
-    pending.put_sequence(old, Arc::new(SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() }));
-    Ok(())
+    put(pending, old, SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() })
 }
 
-/// Defaults that draw from a sequence say its name.
-fn rename_in_defaults(pending: &mut Pending, old: &SequenceDescriptor) {
-    let Some(name) = pending.catalog.sequence(old.id).map(|sequence| quoted(&sequence.name)) else {
-        return;
-    };
-    let draws = |column: &ColumnDescriptor| {
-        column.sequence == Some(old.id) && column.default.as_ref().is_some_and(|text| text.starts_with("nextval("))
-    };
-    let tables: Vec<Table> =
-        pending.catalog.tables().filter(|table| table.columns.iter().any(draws)).cloned().collect();
-    for table in tables {
-        let mut new = super::foreign_key::next(&table);
-        for column in new.columns.iter_mut().filter(|column| draws(column)) {
-            column.default = Some(format!("nextval('{name}'::regclass)"));
-        }
-        pending.put(Arc::new(new));
-    }
+/// A sequence's new descriptor. What draws from the sequence follows a new schema or name.
+pub(super) fn put(pending: &mut Pending, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
+    let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
+    pending.put_sequence(old, Arc::new(new));
+    if is_moved { super::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
 }
 
 /// The sequence with what ALTER says; what it does not say stays.
@@ -299,84 +282,10 @@ pub async fn restart_owned(gateway: &Gateway, pending: &mut Pending, table: u32)
     Ok(())
 }
 
-/// The identity column that a sequence is of, as messages name it.
-fn identity_of(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> Option<String> {
-    let table = catalog.by_id(sequence.owner?.table)?;
-    let mut columns = table.columns.iter();
-    let column = columns.find(|column| column.identity.is_some() && column.sequence == Some(sequence.id))?;
-    Some(format!("column {} of table {}", column.name, table.name))
-}
-
-/// DROP SEQUENCE in `pending`; notices for those that are missing under IF EXISTS, and for defaults that go with them.
-pub fn drop_sequences(
-    pending: &mut Pending,
-    names: &[ObjectName],
-    if_exists: bool,
-    cascade: bool,
-) -> SqlResult<Vec<SqlError>> {
-    let mut notices = Vec::new();
-    for name in names {
-        let name = RelationName::new(name)?;
-        let found = pending.catalog.resolve_sequence(name.schema.as_deref(), &name.name).cloned();
-        let sequence = match found {
-            Ok(sequence) => sequence,
-            Err(error) if error.sqlstate != SqlState::UNDEFINED_TABLE => return Err(error),
-            Err(_) if if_exists => {
-                let message = format!("sequence \"{}\" does not exist, skipping", name.name);
-                notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-                continue;
-            }
-            Err(_) => {
-                let message = format!("sequence \"{}\" does not exist", name.shown());
-                return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
-            }
-        };
-        if let Some(column) = identity_of(&pending.catalog, &sequence) {
-            let message = format!("cannot drop sequence {} because {column} requires it", sequence.name);
-            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint(format!("You can drop {column} instead.")));
-        }
-        drop_defaults(pending, &sequence, cascade, &mut notices)?;
-        pending.drop_sequence(&sequence);
-        notices.extend(super::object::drop_broken(
-            pending,
-            sequence.id,
-            &format!("sequence {}", sequence.name),
-            cascade,
-        )?);
-    }
-    Ok(notices)
-}
-
-fn needed(sequence: &SequenceDescriptor, detail: String) -> SqlError {
-    let message = format!("cannot drop sequence {} because other objects depend on it", sequence.name);
-    SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(detail)
-}
-
-/// Defaults that draw from the sequence: they go with CASCADE, and are in the way without.
-fn drop_defaults(
-    pending: &mut Pending,
-    sequence: &Sequence,
-    cascade: bool,
-    notices: &mut Vec<SqlError>,
-) -> SqlResult<()> {
-    let draws = |table: &&catalog::Table| table.columns.iter().any(|c| c.sequence == Some(sequence.id));
-    let tables: Vec<_> = pending.catalog.tables().filter(draws).cloned().collect();
-    for table in tables {
-        let mut new = (*table).clone();
-        new.version += 1;
-        for column in new.columns.iter_mut().filter(|column| column.sequence == Some(sequence.id)) {
-            let what = format!("default value for column {} of table {}", column.name, table.name);
-            if !cascade {
-                return Err(needed(sequence, format!("{what} depends on sequence {}", sequence.name))
-                    .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
-            }
-            notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("drop cascades to {what}")));
-            (column.sequence, column.default) = (None, None);
-        }
-        pending.put(Arc::new(new));
-    }
-    Ok(())
+fn is_of_identity(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> bool {
+    let mut columns =
+        sequence.owner.and_then(|owner| catalog.by_id(owner.table)).into_iter().flat_map(|table| &table.columns);
+    columns.any(|column| column.identity.is_some() && column.sequence == Some(sequence.id))
 }
 
 #[cfg(test)]

@@ -9,16 +9,16 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Object, Table, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     descriptor::{Entries, SpecialIndex, SpecialKey},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, folded, quoted},
     system::functions::order_words,
 };
-use pg::{ObjectKind, extensions::IndexMethod};
+use pg::extensions::IndexMethod;
 use sqlparser::ast::{CreateIndex, Expr, IndexType, ObjectName, OrderBySort};
 
-use super::{Pending, constraint::Alone, extension, index};
+use super::{Pending, constraint::Alone, index};
 use crate::{codec::IndexCodec, gateway::Gateway, row_engine::Expression};
 
 /// The statement makes such an index.
@@ -172,16 +172,7 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
 
 /// The name of an operator class behind a space: one that an extension has made with its schema.
 fn operator_class(catalog: &CatalogSnapshot, name: &ObjectName, method: &str) -> String {
-    let known = RelationName::new(name).ok().and_then(|name| {
-        let is_it = |class: &&Object| {
-            class.kind == ObjectKind::OperatorClass && class.name == name.name && extension::method_of(class) == method
-        };
-        let is_here = |class: &&Object| match &name.schema {
-            Some(schema) => *schema == class.schema,
-            None => catalog.searched().schemas().any(|schema| schema == class.schema),
-        };
-        catalog.objects().filter(is_it).find(is_here)
-    });
+    let known = RelationName::new(name).ok().and_then(|name| catalog.operator_class(method, &name));
     known.map_or_else(|| format!(" {name}"), |class| format!(" {}.{}", quoted(&class.schema), quoted(&class.name)))
 }
 
@@ -222,26 +213,13 @@ pub async fn create(
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
-/// Takes one away; `false` when there is none of that name.
-pub fn drop(pending: &mut Pending, name: &RelationName) -> bool {
-    let catalog = Arc::clone(&pending.catalog);
-    let Some(table) = catalog.table_of_index(name.schema.as_deref(), &name.name) else { return false };
-    let Some(gone) = table.special_indexes.iter().find(|index| index.name == name.name) else { return false };
-    let members = if table.family.partitioned_by.is_some() { catalog.descendants(table.id) } else { vec![table] };
-    for member in members {
-        let own = member.special_indexes.iter().filter(|own| own.is_like(gone)).min_by_key(|own| own.id != gone.id);
-        let mut new = super::foreign_key::next(member);
-        remove(pending, &mut new, |index| own.is_some_and(|own| own.id == index.id));
-        pending.put(Arc::new(new));
-    }
-    true
-}
-
-/// Takes special indexes out of a descriptor. Their entries are garbage.
-pub fn remove(pending: &mut Pending, table: &mut TableDescriptor, is_gone: impl Fn(&SpecialIndex) -> bool) {
+/// Takes a special index away. Its entries are garbage.
+pub fn remove(pending: &mut Pending, table: &Table, name: &str) {
+    let mut new = super::foreign_key::next(table);
     for index in
-        table.special_indexes.extract_if(.., |index| is_gone(index)).filter(|index| index.entries != Entries::None)
+        new.special_indexes.extract_if(.., |index| index.name == name).filter(|index| index.entries != Entries::None)
     {
         pending.discard_index((table.storage_id, index.id));
     }
+    pending.put(Arc::new(new));
 }

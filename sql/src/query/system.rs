@@ -24,7 +24,7 @@ pub async fn table(
     if (schema, name) == (PG_CATALOG, "pg_stats") {
         return statistics::pg_stats(snapshot, client).await.map(Arc::new);
     }
-    let table = system::table(snapshot, schema, name);
+    let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
     let reads_sizes =
         wanted.columns.iter().any(|(column, _, read)| *read && matches!(column.as_str(), "reltuples" | "relpages"));

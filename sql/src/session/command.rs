@@ -30,9 +30,9 @@ use super::{
 };
 use crate::{
     ddl::{
-        Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
-        drop_table, family, foreign_key, heirs, index, label::Relabel, locks, materialized, missing, object, owner,
-        policy, rewrite::LateLock, role, sequence, truncate,
+        self, Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
+        drop::Request, family, foreign_key, heirs, label::Relabel, locks, materialized, missing, object, owner, policy,
+        rewrite::LateLock, role, sequence, truncate,
     },
     dml::Isolation,
     eval::{Compiler, ParamTypes, Refusal},
@@ -53,6 +53,8 @@ pub(super) enum SchemaStatement<'a> {
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
     Access(&'a AccessChange),
+    /// Entities that were found and authorized before.
+    Drop(&'a Request),
 }
 
 impl SchemaStatement<'_> {
@@ -70,13 +72,12 @@ impl SchemaStatement<'_> {
                 Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
             }
             Self::Materialized(Change::Open { name, .. }) => authorize::owner(catalog, Class::Table, name),
-            Self::Materialized(Change::Drop { names, .. }) => authorize::drop(catalog, Class::Table, names),
             Self::Materialized(Change::Close { name, .. }) => {
                 catalog.check_owner(&catalog.securable_relation(&oids::relation_name(name))?)
             }
             Self::Database(statement) => authorize::database(catalog, statement),
             // These check each object when they have found it.
-            Self::Sequence(_) | Self::Define(..) | Self::Role(_) | Self::Access(_) => Ok(()),
+            Self::Sequence(_) | Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
         }
     }
 }
@@ -496,6 +497,13 @@ impl Session {
                 };
                 self.lock_for("a policy", table).await?;
             }
+            SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let tables = |catalog: &CatalogSnapshot| {
+                    Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
+                };
+                self.lock_for(sql, tables).await?;
+            }
             SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
                 self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
             }
@@ -628,6 +636,13 @@ impl Session {
         let place = family::Place { gateway: &gateway, alone, facts: &facts };
         let (tag, notices) = match statement {
             SchemaStatement::Sql(statement) => return self.change_by(pending, statement, alone).await,
+            SchemaStatement::Drop(request) => {
+                ("DROP", ddl::drop::run(&gateway, pending, request.clone(), alone).await?)
+            }
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let request = Request::read(&pending.catalog, sql)?;
+                (tag, ddl::drop::run(&gateway, pending, request, alone).await?)
+            }
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(relabel) = Relabel::of(sql) => {
                 let before = Arc::clone(&pending.catalog);
                 self.define(pending, sql, tag).await?;
@@ -657,16 +672,18 @@ impl Session {
 
     /// A statement about objects that the crate `pg` runs.
     async fn define(&mut self, pending: &mut Pending, sql: &str, tag: &str) -> SqlResult<()> {
-        // Of these only views may be temporary.
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_view(sql, &schema).ok().flatten();
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
         // What belongs to a table is made where that is.
         let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
-        let schemas = match temporary.is_some() || !makes {
+        let mut schemas = match temporary.is_some() || !makes {
             true => all.clone(),
             false => pending.catalog.searched().path.to_vec(),
         };
+        if makes && catalog::directory::words(sql).contains("pg_temp") && !schemas.contains(&schema) {
+            schemas.push(schema.clone());
+        }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
         let facts = pg::Facts { schemas, check_bodies, ..self.facts() };
         let sql = temporary.as_deref().unwrap_or(sql);
@@ -684,9 +701,7 @@ impl Session {
             defined = Ok(std::iter::once(notice).chain(notices).collect());
         }
         self.notices.extend(defined?);
-        if temporary.is_some() {
-            self.has_temporary = true;
-        }
+        self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
 
@@ -728,20 +743,11 @@ impl Session {
                 self.notices.extend(notice);
                 "CREATE INDEX"
             }
-            Statement::Drop { object_type: ObjectType::Table, if_exists, names, cascade, .. } => {
-                let notices = drop_table::drop_tables(pending, names, *if_exists, *cascade)?;
-                self.notices.extend(notices);
-                "DROP TABLE"
-            }
-            Statement::Drop { object_type: ObjectType::Index, if_exists, names, table: None, .. } => {
-                let notices = index::drop_indexes(pending, names, *if_exists)?;
-                self.notices.extend(notices);
-                "DROP INDEX"
-            }
-            Statement::Drop { object_type: ObjectType::Sequence, if_exists, names, cascade, .. } => {
-                let notices = sequence::drop_sequences(pending, names, *if_exists, *cascade)?;
-                self.notices.extend(notices);
-                "DROP SEQUENCE"
+            Statement::Drop { object_type: ObjectType::Collation, if_exists, names, .. } => {
+                for name in names {
+                    self.notices.push(missing::drop_collation(name, *if_exists)?);
+                }
+                "DROP COLLATION"
             }
             Statement::Truncate(statement) => {
                 let notices = truncate::truncate(&gateway, pending, statement).await?;
@@ -752,13 +758,7 @@ impl Session {
                 self.alter(pending, alter, alone).await?;
                 "ALTER TABLE"
             }
-            other => match missing::drop(&pending.catalog, other)? {
-                Some((tag, notices)) => {
-                    self.notices.extend(notices);
-                    tag
-                }
-                None => return Err(plan::unsupported(other)),
-            },
+            other => return Err(plan::unsupported(other)),
         })
     }
 

@@ -83,7 +83,8 @@ fn definitions(snapshot: &Arc<CatalogSnapshot>, like: &Like, new: &str) -> SqlRe
             Err(_) => Err(unknown),
         };
     };
-    let columns = made::views(snapshot).into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
+    let columns =
+        made::views(snapshot)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
     let typed = |column: &ColumnDescriptor| (column.name.clone(), definition::typed(snapshot, column));
     Ok(Definitions { columns: columns.iter().flatten().map(typed).collect(), ..Definitions::default() })
 }

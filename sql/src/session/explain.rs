@@ -7,6 +7,7 @@ use catalog::{
     types::{Datum, values},
 };
 use futures::future::BoxFuture;
+use sqlparser::ast::Statement;
 
 use super::{
     Session, Step,
@@ -22,7 +23,7 @@ use crate::{
         profile::{self, Line, Profile},
     },
     row_engine,
-    statement::{ExplainStatement, InnerStatement},
+    statement::{Command, ExplainStatement, InnerStatement, check_no_parameters},
 };
 
 impl Session {
@@ -39,11 +40,18 @@ impl Session {
             let began = clock.now();
             let prepared =
                 self.prepare_command(sql.clone(), command.clone(), Vec::new()).map_err(|error| error.shifted(*at))?;
+            let (prepared, params) = match &prepared.command {
+                Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
+                    self.executed(statement)?
+                }
+                _ if explain.analyze => check_no_parameters(sql).map(|()| (Arc::new(prepared), Vec::new()))?,
+                _ => (Arc::new(prepared), Vec::new()),
+            };
             prepared.plan.check_privileges()?;
             let (planned, mut times) = (clock.now(), Vec::new());
             let mut lines = match explain.analyze {
-                true => self.analyzed(prepared).await?,
-                false => self.planned(&prepared.plan).await?,
+                true => self.analyzed(prepared, params).await?,
+                false => self.planned(&prepared.plan, &params).await?,
             };
             if explain.summary {
                 times.push(("Planning Time", planned.since(began)));
@@ -64,14 +72,14 @@ impl Session {
         })
     }
 
-    async fn planned(&mut self, plan: &StatementPlan) -> SqlResult<Vec<Line>> {
+    async fn planned(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Vec<Line>> {
         let (now_us, settings) = (self.now_us(), self.settings.format.clone());
         let lines = match &plan.kind {
             PlanKind::Key(plan) => {
                 explain::explain_key(
                     plan,
                     self.gateway.client(),
-                    &Env { row: &[], params: &[], now_us, settings: &settings },
+                    &Env { row: &[], params, now_us, settings: &settings },
                 )
                 .await?
             }
@@ -93,15 +101,14 @@ impl Session {
     }
 
     /// Runs the statement and drops its rows.
-    async fn analyzed(&mut self, prepared: Prepared) -> SqlResult<Vec<Line>> {
-        crate::statement::check_no_parameters(&prepared.sql)?;
+    async fn analyzed(&mut self, prepared: Arc<Prepared>, params: Vec<Datum>) -> SqlResult<Vec<Line>> {
         let mut lines = if matches!(prepared.plan.kind, PlanKind::Rows(_)) {
             Vec::new()
         } else {
-            self.planned(&prepared.plan).await?
+            self.planned(&prepared.plan, &params).await?
         };
         let profile = Arc::new(Profile::new(Arc::clone(&self.gateway.config().clock)));
-        let (mut portal, began) = (Portal::new(Arc::new(prepared), Vec::new()), profile.now());
+        let (mut portal, began) = (Portal::new(prepared, params), profile.now());
         self.transaction.profile = Some(Arc::clone(&profile));
         let started = self.start(&mut portal, false).await;
         self.transaction.profile = None;

@@ -1,11 +1,11 @@
-//! CREATE, REFRESH, ALTER and DROP MATERIALIZED VIEW. PURE.
+//! CREATE, REFRESH and ALTER MATERIALIZED VIEW. PURE.
 //!
 //! Such a view is a table with a query, so that its statements are those about tables with other words in front.
 
 use std::sync::Arc;
 
 use catalog::error::{SqlError, SqlResult};
-use sqlparser::ast::{Ident, ObjectName, ObjectType, Statement};
+use sqlparser::ast::{Ident, ObjectName, Statement};
 
 use super::{Command, CreateAs, create_as, parse_one};
 
@@ -22,15 +22,6 @@ pub enum MaterializedStatement {
         concurrently: bool,
         /// It has rows afterwards.
         with_data: bool,
-    },
-    /// DROP.
-    Drop {
-        /// Which ones.
-        names: Vec<ObjectName>,
-        /// IF EXISTS.
-        if_exists: bool,
-        /// CASCADE.
-        cascade: bool,
     },
     /// ALTER, as ALTER TABLE.
     Alter(Arc<Statement>),
@@ -56,12 +47,6 @@ pub fn parse(sql: &str) -> SqlResult<Option<MaterializedStatement>> {
             let create = create_as::parse(&format!("CREATE TABLE{rest}"))?;
             MaterializedStatement::Create(create.ok_or_else(unsupported)?)
         }
-        "DROP" => match &*as_table()? {
-            Statement::Drop { object_type: ObjectType::Table, names, if_exists, cascade, .. } => {
-                MaterializedStatement::Drop { names: names.clone(), if_exists: *if_exists, cascade: *cascade }
-            }
-            _ => return Err(SqlError::internal("no DROP")),
-        },
         "ALTER" => MaterializedStatement::Alter(as_table()?),
         _ => return Ok(None),
     }))
@@ -89,8 +74,6 @@ mod tests {
         assert_eq!(refresh("REFRESH MATERIALIZED VIEW CONCURRENTLY s.\"M\";"), ("\"s\".\"M\"".to_owned(), true, true));
         assert_eq!(refresh("refresh materialized view m with no data"), ("\"m\"".to_owned(), false, false));
         assert_eq!(refresh("refresh materialized view m with data ;"), ("\"m\"".to_owned(), false, true));
-        assert!(matches!(read("drop materialized view if exists a, b cascade"),
-            Some(MaterializedStatement::Drop { names, if_exists: true, cascade: true }) if names.len() == 2));
         assert_eq!(read("drop view a"), None);
         assert_eq!(read("refresh materialized m"), None);
     }

@@ -32,9 +32,6 @@ const MAX_CONDITIONS: usize = 1000;
 /// Most UNIONs, INTERSECTs and EXCEPTs of a statement: each has all before it on its left.
 const MAX_SET_OPERATIONS: usize = 100;
 
-/// Nobody waits for an index to be dropped.
-const CONCURRENTLY: &str = "concurrently";
-
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     if sql.len() <= MAX_STATEMENT_BYTES {
         return Ok(());
@@ -58,10 +55,6 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     }
     let word_len = body.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(body.len());
     match body[..word_len].to_ascii_uppercase().as_str() {
-        "DROP" if body.split_whitespace().nth(2).is_some_and(|word| word.eq_ignore_ascii_case(CONCURRENTLY)) => {
-            let at = body.to_ascii_lowercase().find(CONCURRENTLY).unwrap_or(0);
-            return statement(&[&body[..at], &body[at + CONCURRENTLY.len()..]].concat(), sql);
-        }
         "CREATE" | "ALTER" | "DROP" | "COMMENT" if defines(body).is_some() => {
             return defines(body).map_or(Ok(Command::Empty), |tag| Ok(Command::Define(tag)));
         }
@@ -113,7 +106,7 @@ fn create_of_others(sql: &str) -> SqlResult<Option<Command>> {
     Ok(pg::CreateLike::parse(sql).ok().flatten().map(|create| Command::CreateLike(Arc::new(create))))
 }
 
-/// The tag of a statement about objects that are neither tables nor sequences.
+/// The tag of a DROP, or of another statement about objects that are neither tables nor sequences.
 fn defines(body: &str) -> Option<&'static str> {
     const KINDS: [(&str, [&str; 3]); 12] = [
         ("VIEW", ["CREATE VIEW", "ALTER VIEW", "DROP VIEW"]),
@@ -140,7 +133,9 @@ fn defines(body: &str) -> Option<&'static str> {
     // Of an operator class.
     let is_part = matches!(words.next().map(str::to_ascii_uppercase).as_deref(), Some("CLASS" | "FAMILY"));
     let known = KINDS.iter().find(|(known, _)| *known == kind && !(kind == "OPERATOR" && is_part));
-    known.map(|(_, tags)| tags[verb])
+    let relations = ["DROP TABLE", "DROP INDEX", "DROP SEQUENCE", "DROP MATERIALIZED VIEW"];
+    let dropped = relations.into_iter().find(|tag| verb == 2 && tag.split(' ').nth(1) == Some(&kind));
+    known.map(|(_, tags)| tags[verb]).or(dropped)
 }
 
 /// CREATE INDEX … ON ONLY as CREATE INDEX ASYNC … ON: the parser does not know the one, and PostgreSQL not the other.

@@ -4,12 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Value};
 
-use super::{
-    PG_CATALOG, made, oids,
-    table::{SystemTable, oid, text, truth},
-};
+use super::{PG_CATALOG, table::SystemTable};
 use crate::{
-    CatalogSnapshot, Object,
+    CatalogSnapshot,
     error::SqlResult,
     names::{self, Group},
 };
@@ -39,7 +36,7 @@ const KNOWN: [&str; 20] = [
 ];
 
 /// There is nothing that would be a row of theirs.
-const EMPTY: [&str; 37] = [
+const EMPTY: [&str; 36] = [
     "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
@@ -57,7 +54,6 @@ const EMPTY: [&str; 37] = [
     "pg_replication_origin_status",
     "pg_replication_slots",
     "pg_seclabel",
-    "pg_shdepend",
     "pg_shseclabel",
     "pg_stat_progress_analyze",
     "pg_stat_progress_basebackup",
@@ -79,30 +75,20 @@ const EMPTY: [&str; 37] = [
     "pg_user_mapping",
 ];
 
-/// The table of that name.
-pub fn build(snapshot: &CatalogSnapshot, name: &str) -> Option<SystemTable> {
-    if EMPTY.contains(&name) {
-        return Some(SystemTable::of(PG_CATALOG, name));
+/// The table of that name; `None` for another table.
+pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTable>> {
+    if !EMPTY.contains(&name) && !KNOWN.contains(&name) {
+        return Ok(None);
     }
-    match name {
-        "pg_rewrite" => Some(rules(snapshot)),
-        _ if KNOWN.contains(&name) => {
-            let mut table = SystemTable::of(PG_CATALOG, name);
-            match all_rows(snapshot, &table, name) {
-                Ok(rows) => table.extend(rows),
-                Err(error) => {
-                    tracing::error!(table = name, %error, "the rows of a system table could not be made");
-                    return None;
-                }
-            }
-            Some(table)
-        }
-        _ => None,
+    let mut table = SystemTable::of(PG_CATALOG, name);
+    if KNOWN.contains(&name) {
+        table.extend(all_rows(snapshot, &table, name)?);
     }
+    Ok(Some(table))
 }
 
 /// The kinds of objects that extensions are made of.
-pub const ROUTINES_AND_TYPES: [ObjectKind; 4] =
+const ROUTINES_AND_TYPES: [ObjectKind; 4] =
     [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
@@ -141,7 +127,7 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 }
 
 /// The rows of a system table as the crate `pg` has them: of users' objects, or of PostgreSQL's own.
-pub(super) fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
     // Expressions stand there as `pg_get_expr` shows them.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
@@ -150,33 +136,4 @@ pub(super) fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_u
         }
     }
     Ok(rows)
-}
-
-/// Those by which views are their queries, and those that change statements.
-fn rules(snapshot: &CatalogSnapshot) -> SystemTable {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
-    let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
-    for view in snapshot.objects().filter(has_query) {
-        rows.push(&[
-            ("oid", oid(oids::rule(view.id))),
-            ("rulename", text("_RETURN")),
-            ("ev_class", oid(view.rule_of.map_or_else(|| oids::view(view.id), oids::of))),
-            ("ev_type", text("1")),
-            ("ev_enabled", text("O")),
-            ("is_instead", truth(true)),
-            ("ev_qual", text("<>")),
-        ]);
-    }
-    for rule in made::rules(snapshot) {
-        rows.push(&[
-            ("oid", oid(rule.oid)),
-            ("rulename", text(&rule.name)),
-            ("ev_class", oid(rule.relation)),
-            ("ev_type", text(rule.event.to_string())),
-            ("ev_enabled", text("O")),
-            ("is_instead", truth(rule.instead)),
-            ("ev_qual", text("<>")),
-        ]);
-    }
-    rows
 }

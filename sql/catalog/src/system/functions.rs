@@ -5,9 +5,7 @@ use std::sync::Arc;
 use pg::{ObjectKind, Shown, ShownIndex};
 
 use super::{
-    PG_CATALOG,
-    columns::FORMS,
-    inquiry,
+    PG_CATALOG, inquiry,
     made::{self, Description},
     oids,
 };
@@ -24,6 +22,9 @@ use crate::{
 
 /// PostgreSQL's number for UTF8 in `pg_database.encoding`.
 pub const UTF8_ENCODING: i64 = 6;
+
+/// Between the two forms of an expression in `adbin`, which nobody but `pg_get_expr` reads: with all parentheses, and pretty.
+pub const FORMS: char = '\u{1f}';
 
 /// UPDATE, INSERT and DELETE, as `pg_relation_is_updatable` writes them.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
@@ -46,8 +47,8 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let child = table.map(|table| number(&a[1]).and_then(|at| table.family.children.get(at as usize)));
         Ok(child.map_or(Datum::Null, |child| Datum::Oid(child.map_or(0, |id| oids::of(*id)))))
     }),
-    ("col_description", |names, a| Ok(names.comment(&a[0], a[1].as_i64().unwrap_or(0), None))),
-    ("obj_description", |names, a| Ok(names.comment(&a[0], 0, a.get(1)))),
+    ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
+    ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
     ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_column_is_updatable", |names, a| Ok(Datum::Bool(names.table_of(&a[0]).is_some()))),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
@@ -221,14 +222,14 @@ fn id_of(datum: &Datum) -> Option<u32> {
 
 impl Names {
     /// The comment on an object, or on its column of that number.
-    fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> Datum {
+    fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> SqlResult<Datum> {
         let class = match catalog {
             None => None,
             Some(Datum::Text(name)) => {
-                let Some(known) = pg::relations::named("pg_catalog", name.as_str()) else { return Datum::Null };
+                let Some(known) = pg::relations::named("pg_catalog", name.as_str()) else { return Ok(Datum::Null) };
                 Some(known.oid)
             }
-            Some(_) => return Datum::Null,
+            Some(_) => return Ok(Datum::Null),
         };
         let object = number(oid);
         let is_it = |Description { subject: said, .. }: &Description| {
@@ -236,9 +237,9 @@ impl Names {
                 && i64::from(said.column) == column
                 && class.is_none_or(|class| class == said.class)
         };
-        let said = made::descriptions(&self.0, object).into_iter().find(is_it).map(|said| said.text);
+        let said = made::descriptions(&self.0, object)?.into_iter().find(is_it).map(|said| said.text);
         let said = said.or_else(|| made::builtin_description(object?, class, column));
-        said.map_or(Datum::Null, Datum::text)
+        Ok(said.map_or(Datum::Null, Datum::text))
     }
     /// Those of this snapshot.
     pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {

@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::table::SystemTable;
-use crate::CatalogSnapshot;
+use crate::{CatalogSnapshot, error::SqlResult};
 
 /// Catalogs whose rows are kept at most: sessions with a search path or temporary tables of their own have one each.
 const MAX_CATALOGS: usize = 8;
@@ -25,13 +25,13 @@ static KEPT: Mutex<Vec<Kept>> = Mutex::new(Vec::new());
 pub fn table(
     catalog: &Arc<CatalogSnapshot>,
     name: &str,
-    make: impl FnOnce() -> Option<SystemTable>,
-) -> Option<Arc<SystemTable>> {
+    make: impl FnOnce() -> SqlResult<Option<SystemTable>>,
+) -> SqlResult<Option<Arc<SystemTable>>> {
     let is_it = |kept: &Kept| std::ptr::eq(kept.catalog.as_ptr(), Arc::as_ptr(catalog));
     if let Some(known) = KEPT.lock().iter().find(|kept| is_it(kept)).and_then(|kept| kept.tables.get(name)) {
-        return Some(Arc::clone(known));
+        return Ok(Some(Arc::clone(known)));
     }
-    let made = Arc::new(make()?);
+    let Some(made) = make()?.map(Arc::new) else { return Ok(None) };
     let mut all = KEPT.lock();
     all.retain(|kept| kept.catalog.strong_count() > 0);
     let place = all.iter().position(is_it);
@@ -42,5 +42,5 @@ pub fn table(
         all.remove(0);
     }
     all.push(kept);
-    Some(made)
+    Ok(Some(made))
 }

@@ -3,52 +3,95 @@
 //! Their columns are those of `pg::relations`; the rows are made when a statement that reads them runs, from its own snapshot. What FlareDB
 //! lacks (publications, …) is an empty table, so that the questions of psql and drivers have an answer. Views are PostgreSQL's own
 //! queries over these tables (the crate `pg`), except those over functions of a server: the crate `sql` has rows of some.
+//!
+//! A new table is one file with a function `rows`, and its name in the list below.
 
 pub mod builtin;
 pub mod cluster;
-pub mod columns;
-pub mod families;
 pub mod functions;
+mod indexes;
 pub mod inquiry;
-pub mod kept;
+mod kept;
 pub mod made;
 pub mod narrow;
-pub mod objects;
 pub mod oids;
 pub mod opclasses;
+mod pg_attrdef;
+mod pg_attribute;
+mod pg_auth_members;
+mod pg_authid;
+mod pg_class;
+mod pg_collation;
+mod pg_constraint;
+mod pg_database;
+mod pg_db_role_setting;
+mod pg_default_acl;
+mod pg_depend;
+mod pg_description;
+mod pg_enum;
+mod pg_extension;
+mod pg_index;
+mod pg_inherits;
+mod pg_init_privs;
+mod pg_namespace;
+mod pg_partitioned_table;
+mod pg_policy;
+mod pg_rewrite;
+mod pg_sequence;
+mod pg_shdepend;
+mod pg_tablespace;
 pub mod privileges;
-pub mod relations;
-pub mod roles;
-pub mod sequences;
 pub mod table;
 
 use std::sync::Arc;
 
 use self::table::SystemTable;
-use crate::CatalogSnapshot;
+use crate::{CatalogSnapshot, error::SqlResult};
 
 /// The schema of PostgreSQL's system tables.
 pub const PG_CATALOG: &str = "pg_catalog";
 /// The standard's schema.
 pub const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// A system table that is made of the snapshot alone; `None` for any other.
-pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> Option<Arc<SystemTable>> {
-    kept::table(snapshot, name, || build(snapshot, schema, name))
-}
+type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
 
-fn build(snapshot: &CatalogSnapshot, schema: &str, name: &str) -> Option<SystemTable> {
-    if schema != PG_CATALOG {
-        return None;
-    }
-    let mut table = relations::build(snapshot, name)
-        .or_else(|| columns::build(snapshot, name))
-        .or_else(|| objects::build(snapshot, name))
-        .or_else(|| roles::build(snapshot, name))
-        .or_else(|| sequences::build(snapshot, name))
-        .or_else(|| families::build(snapshot, name))
-        .or_else(|| privileges::build(snapshot, name))
-        .or_else(|| builtin::build(snapshot, name))?;
-    privileges::fill(snapshot, name, &mut table);
-    Some(table)
+/// The tables whose rows FlareDB makes. The crate `pg` has the rows of the [others](builtin).
+const TABLES: &[(&str, Rows)] = &[
+    ("pg_attrdef", pg_attrdef::rows),
+    ("pg_attribute", pg_attribute::rows),
+    ("pg_auth_members", pg_auth_members::rows),
+    ("pg_authid", pg_authid::rows),
+    ("pg_class", pg_class::rows),
+    ("pg_collation", pg_collation::rows),
+    ("pg_constraint", pg_constraint::rows),
+    ("pg_database", pg_database::rows),
+    ("pg_db_role_setting", pg_db_role_setting::rows),
+    ("pg_default_acl", pg_default_acl::rows),
+    ("pg_depend", pg_depend::rows),
+    ("pg_description", pg_description::rows),
+    ("pg_enum", pg_enum::rows),
+    ("pg_extension", pg_extension::rows),
+    ("pg_index", pg_index::rows),
+    ("pg_inherits", pg_inherits::rows),
+    ("pg_init_privs", pg_init_privs::rows),
+    ("pg_namespace", pg_namespace::rows),
+    ("pg_partitioned_table", pg_partitioned_table::rows),
+    ("pg_policy", pg_policy::rows),
+    ("pg_rewrite", pg_rewrite::rows),
+    ("pg_sequence", pg_sequence::rows),
+    ("pg_shdepend", pg_shdepend::rows),
+    ("pg_tablespace", pg_tablespace::rows),
+];
+
+/// A system table that is made of the snapshot alone; `None` for any other.
+pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
+    kept::table(snapshot, name, || {
+        let mut table = match TABLES.iter().find(|(known, _)| *known == name) {
+            _ if schema != PG_CATALOG => None,
+            Some((_, rows)) => Some(rows(snapshot)?),
+            None => builtin::rows(snapshot, name)?,
+        };
+        table.iter_mut().for_each(|table| _ = privileges::fill(snapshot, name, table));
+        Ok(table)
+    })
 }

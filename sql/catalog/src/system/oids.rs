@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use pg::ObjectKind;
 
 use crate::{
-    CatalogSnapshot, TableDescriptor,
-    descriptor::{IndexDescriptor, PUBLIC_SCHEMA, TEMPORARY},
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::{IndexDescriptor, PRIMARY_INDEX, PUBLIC_SCHEMA, TEMPORARY},
     error::{SqlError, SqlResult, SqlState},
+    types::PgType,
 };
 
 /// pg_catalog
@@ -36,10 +37,6 @@ pub const DATABASE: u32 = 5;
 pub const TABLESPACE: u32 = 1663;
 /// pg_global, where PostgreSQL has what all databases share.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
-/// `pg_class`, for columns that say which catalog an object is of.
-pub const PG_CLASS: u32 = 1259;
-/// The same for `pg_constraint`.
-pub const PG_CONSTRAINT: u32 = 2606;
 /// `pg_database.oid`: those that every cluster has PostgreSQL's.
 pub fn database(id: u32) -> u32 {
     match id {
@@ -97,11 +94,43 @@ pub fn rule(view: u32) -> u32 {
     pg::oids::oid_beside(view, 2)
 }
 
+/// The oids of defaults begin behind all others. Each table has [`COLUMN_ROOM`] of them.
+const FIRST_DEFAULT: u32 = 3_300_000_000;
+/// A table has at most 1,600 columns.
+const COLUMN_ROOM: u32 = 2048;
+/// Tables whose ids differ by a multiple of this number share the oids of their defaults.
+const DEFAULT_TABLES: u32 = 400_000;
+
 /// A column's default.
 pub fn default(table: &TableDescriptor, column_id: u32) -> u32 {
-    /// Behind the oids of everything else; a table has at most 1600 columns.
-    const FIRST: u32 = 3_300_000_000;
-    FIRST + table.id % 400_000 * 2048 + column_id
+    FIRST_DEFAULT + table.id % DEFAULT_TABLES * COLUMN_ROOM + column_id
+}
+
+/// The reverse: the table, and the id of the column.
+pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table, u32)> {
+    let place = oid.checked_sub(FIRST_DEFAULT)?;
+    let mut ids = (place / COLUMN_ROOM..=snapshot.highest_id()).step_by(DEFAULT_TABLES as usize);
+    Some((ids.find_map(|id| snapshot.by_id(id))?, place % COLUMN_ROOM))
+}
+
+/// The unique index that a foreign key uses.
+pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
+    if key.index == PRIMARY_INDEX { primary_index(parent) } else { of(key.index) }
+}
+
+/// The collation that columns of a type have.
+pub fn collation_of(pg_type: PgType) -> u32 {
+    match pg_type {
+        PgType::Text | PgType::Varchar | PgType::Bpchar => DEFAULT_COLLATION,
+        PgType::Name => C_COLLATION,
+        _ => 0,
+    }
+}
+
+/// `pg_am.oid` of an index method. The methods of extensions have no row there, and count as btree.
+pub fn access_method(name: &str) -> u32 {
+    let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
+    known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(BTREE, |(oid, _)| oid)
 }
 
 /// The oid of a schema by name.

@@ -1,38 +1,57 @@
-//! The operator classes of indexes, by their oids in `pg_opclass`: an index has the default classes of its method and its keys' types.
+//! The operator classes of indexes, by their oids in `pg_opclass`.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use pg::Value;
+use pg::{Value, dependencies::PG_OPCLASS};
 
-use super::{PG_CATALOG, builtin, table::SystemTable};
-use crate::types::PgType;
+use super::{PG_CATALOG, builtin, indexes::Index, oids, table::SystemTable};
+use crate::{CatalogSnapshot, expression::KeyClauses, types::PgType};
 
-/// `oid`, `opcmethod` and `opcintype` of each default class.
-static DEFAULTS: LazyLock<Vec<[u32; 3]>> = LazyLock::new(|| {
+struct Builtin {
+    oid: u32,
+    method: u32,
+    name: String,
+    /// The type whose default class it is.
+    default_of: Option<u32>,
+}
+
+static BUILTIN: LazyLock<Vec<Builtin>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_opclass");
-    let rows = builtin::read(&Arc::new(pg::Names::new()), &table, "pg_opclass", false).unwrap_or_default();
     let of = |row: &[Value], column: &str| table.place(column).map_or(Value::Null, |at| row[at].clone());
-    let defaults = rows.iter().filter(|row| of(row, "opcdefault") == Value::Bool(true));
-    defaults.map(|row| ["oid", "opcmethod", "opcintype"].map(|column| of(row, column).as_oid().unwrap_or(0))).collect()
+    let class = |row: &Vec<Value>| {
+        let Value::Text(name) = of(row, "opcname") else { return None };
+        let default_of = of(row, "opcintype").as_oid().filter(|_| of(row, "opcdefault") == Value::Bool(true));
+        Some(Builtin { oid: of(row, "oid").as_oid()?, method: of(row, "opcmethod").as_oid()?, name, default_of })
+    };
+    builtin::own_rows(&table, "pg_opclass").unwrap_or_default().iter().filter_map(class).collect()
 });
 
-/// The default class of a type for an index method; 0 when there is none. A type without its own class has that of its category.
-pub fn default(method: u32, pg_type: PgType) -> u32 {
+/// The default class of a type for an index method. A type without its own class has that of its category.
+fn default(method: u32, pg_type: PgType) -> Option<u32> {
     // anyarray, record, anyenum, inet, anyrange, text
     let shared = [('A', 2277), ('C', 2249), ('E', 3500), ('I', 869), ('R', 3831), ('S', 25)];
     let shared = shared.into_iter().filter(|(category, _)| *category == pg_type.row().category).map(|(_, oid)| oid);
     let mut types = std::iter::once(pg::types::below_domains(pg_type.oid(), -1).0).chain(shared);
-    types.find_map(|of| DEFAULTS.iter().find(|known| known[1..] == [method, of])).map_or(0, |known| known[0])
+    types
+        .find_map(|of| BUILTIN.iter().find(|own| (own.method, own.default_of) == (method, Some(of))))
+        .map(|own| own.oid)
 }
 
-/// A class that is no type's default. Texts are ordered by their bytes, so these order as the default classes do.
-pub fn named(name: &str) -> Option<u32> {
-    let known = [(4217, "text_pattern_ops"), (4218, "varchar_pattern_ops"), (4219, "bpchar_pattern_ops")];
-    known.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid)
+/// The name is that of a btree class which is no type's default. Texts are ordered by their bytes, so such a class changes no order.
+pub fn is_optional(name: &str) -> bool {
+    name.ends_with("_pattern_ops") && BUILTIN.iter().any(|own| own.method == oids::BTREE && own.name == name)
 }
 
-/// `pg_am.oid` of an index method. The methods of extensions have no row there, and count as btree.
-pub fn method(name: &str) -> u32 {
-    let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
-    known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(super::oids::BTREE, |(oid, _)| oid)
+/// The class of a key of this type; 0 when there is none. The default class of an extension counts as that of btree.
+pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
+    let named = key.class.as_ref().and_then(|name| {
+        let made = index.special.and_then(|special| snapshot.operator_class(special.method(), name));
+        let made = made.into_iter().flat_map(|class| snapshot.addresses(class.id).unwrap_or_default());
+        let builtin = BUILTIN.iter().filter(|own| own.method == index.method && own.name == name.name);
+        made.filter(|address| address.class == PG_OPCLASS)
+            .map(|address| address.oid)
+            .chain(builtin.map(|own| own.oid))
+            .next()
+    });
+    named.or_else(|| default(index.method, pg_type)).or_else(|| default(oids::BTREE, pg_type)).unwrap_or(0)
 }

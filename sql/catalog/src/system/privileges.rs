@@ -1,24 +1,19 @@
-//! Owners, privileges and policies in the system tables.
+//! Owners and privileges in the system tables.
 
 use pg::{Array, Value};
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, oid, text, truth},
-};
+use super::{oids, table::SystemTable};
 use crate::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot,
     access::{Class, Securable},
     acl::Acl,
-    names,
-    protection::{Policy, SHARED},
-    types::Datum,
+    protection::SHARED,
 };
 
-/// `pg_class.oid` of `pg_policy`.
-pub const PG_POLICY: u32 = 3256;
-/// The oids of `pg_default_acl`'s rows begin here, below those of users' objects.
-const FIRST_DEFAULT: u32 = 900_000;
+/// The privileges on the schema `public` in a new database.
+pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/pg_database_owner}";
+/// The privileges on `pg_catalog` and `information_schema`.
+pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
 /// System tables about securables, with their columns for the owner and for the list.
 const OWNED: [(&str, &str, &str); 8] = [
@@ -32,21 +27,12 @@ const OWNED: [(&str, &str, &str); 8] = [
     ("pg_type", "typowner", "typacl"),
 ];
 
-/// The table of that name.
-pub fn build(snapshot: &CatalogSnapshot, name: &str) -> Option<SystemTable> {
-    match name {
-        "pg_policy" => pg_policy(snapshot),
-        "pg_default_acl" => Some(pg_default_acl(snapshot)),
-        _ => None,
-    }
-}
-
 /// A value of an array type whose elements are held as texts.
 pub fn array(texts: impl Iterator<Item = String>) -> Value {
     Value::Array(Box::new(Array::one(texts.map(|text| Some(Value::Text(text))).collect())))
 }
 
-fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
+pub(super) fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
     acl.map_or(Value::Null, |acl| array(acl.items.iter().map(|item| item.shown(|role| snapshot.roles().name_of(role)))))
 }
 
@@ -92,52 +78,4 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
         }
     }
     Some(())
-}
-
-/// All policies, with their tables.
-pub fn policies(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (&Table, &Policy)> {
-    snapshot.tables().flat_map(|table| snapshot.policies_of(table.id).iter().map(move |policy| (table, policy)))
-}
-
-fn pg_policy(snapshot: &CatalogSnapshot) -> Option<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");
-    let schemas: Vec<String> = snapshot.searched().schemas().map(str::to_owned).collect();
-    let condition = |id: Option<u32>| {
-        let Some(id) = id else { return Some(Datum::Null) };
-        let shown = names::about(id, snapshot).and_then(|names| Ok(names.shown_condition(id, &schemas)?));
-        shown.inspect_err(|error| tracing::error!(%error, "a policy could not be shown")).ok().map(text)
-    };
-    for (table, policy) in policies(snapshot) {
-        let roles: Vec<String> = policy.roles.iter().map(ToString::to_string).collect();
-        rows.push(&[
-            ("oid", oid(oids::of(policy.id))),
-            ("polname", text(&policy.name)),
-            ("polrelid", oid(oids::of(table.id))),
-            ("polcmd", text(char::from(policy.command as u8).to_string())),
-            ("polpermissive", truth(policy.permissive)),
-            ("polroles", text(format!("{{{}}}", roles.join(",")))),
-            ("polqual", condition(policy.using)?),
-            ("polwithcheck", condition(policy.check)?),
-        ]);
-    }
-    Some(rows)
-}
-
-fn pg_default_acl(snapshot: &CatalogSnapshot) -> SystemTable {
-    let mut rows = Vec::new();
-    for (place, protection) in snapshot.protected() {
-        let schema = match place.class {
-            Class::Schema => place.oid,
-            _ if place == snapshot.own_database() => 0,
-            _ => continue,
-        };
-        for default in &protection.defaults {
-            let oids = [FIRST_DEFAULT + rows.len() as u32, default.role, schema].map(Value::Oid);
-            let objects = Value::Char(default.objects.bytes().next().unwrap_or_default());
-            rows.push(oids.into_iter().chain([objects, shown(snapshot, Some(&default.acl))]).collect());
-        }
-    }
-    let mut table = SystemTable::of(PG_CATALOG, "pg_default_acl");
-    table.extend(rows);
-    table
 }

@@ -3,24 +3,20 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
-    access::{Class, Securable, roles},
+    access::{Class, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
-    role::POSTGRES_OID,
-    system::functions,
-    types::Datum,
 };
 use futures::future::BoxFuture;
 use pg::{
-    RoleName, Shown,
+    RoleName,
     access::{AccessChange, AccessStatement, ObjectName},
     policy::PolicyAction,
 };
 
 use super::{OwnStatement, shared};
 use crate::{
-    ddl::{Pending, grant, owner, policy},
+    ddl::{Pending, drop::Request, grant, owner, policy},
     session::{Session, command::SchemaStatement, portal::Running, settings::SEARCH_PATH},
 };
 
@@ -114,31 +110,16 @@ impl Session {
         })
     }
 
-    /// Each object is dropped with CASCADE. Without `cascade` the statement then fails if another role has lost something.
     async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
-        let before = self.snapshot();
-        let mut owned = Vec::new();
+        let (catalog, mut request) = (self.snapshot(), Request { cascade, ..Request::default() });
         for name in roles {
-            owned.extend(owner::owned_by(&before, roles::resolve(&before, name)?, "drop")?);
-        }
-        owned.retain(|object| object.class != Class::Database);
-        owned.sort_by_key(|object| object.class);
-        self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
-        let notices = self.notices.len();
-        for object in &owned {
-            let now = self.snapshot();
-            if now.securable(object.oid).is_some() {
-                let text = drop_statement(&now, object)?;
-                self.run_as(POSTGRES_OID, &[], &[text]).await?;
-                self.notices.truncate(notices);
-                if !cascade {
-                    let changed = self.open(false)?.pending.as_ref().map(|pending| Arc::clone(&pending.catalog));
-                    changed.iter().try_for_each(|after| check_restricted((&now, after), object, &owned))?;
-                }
+            let owned = owner::owned_by(&catalog, roles::resolve(&catalog, name)?, "drop")?;
+            for object in owned.iter().filter(|object| object.class != Class::Database) {
+                request.named.extend(catalog.addresses_of(object)?);
             }
         }
-
-        Ok(())
+        self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
+        self.schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
     }
 
     async fn create_schema(
@@ -180,44 +161,4 @@ impl Session {
         self.leave_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
-}
-
-fn drop_statement(catalog: &CatalogSnapshot, object: &Securable) -> SqlResult<String> {
-    let qualified = catalog.seen_from(catalog.searched().nowhere());
-    if !matches!(object.class, Class::Function | Class::Procedure | Class::Aggregate) {
-        return Ok(format!("DROP {} CASCADE", owner::described(&qualified, object)));
-    }
-    let Datum::Text(arguments) = functions::shown(&qualified, Shown::IdentityArguments, &[Datum::Oid(object.oid)])?
-    else {
-        return Err(SqlError::internal(format!("the function {} has no signature", object.name)));
-    };
-    let schema = quoted(object.schema.as_deref().unwrap_or_default());
-    Ok(format!("DROP ROUTINE {schema}.{}({}) CASCADE", quoted(&object.name), arguments.as_str()))
-}
-
-/// 2BP01 when the drop of `object` has taken something from an object outside of `owned`.
-fn check_restricted(
-    (before, after): (&CatalogSnapshot, &CatalogSnapshot),
-    object: &Securable,
-    owned: &[Securable],
-) -> SqlResult<()> {
-    let is_same = |old: &catalog::Table| {
-        after.by_id(old.id).is_some_and(|new| {
-            (&old.columns, &old.checks, &old.foreign_keys, &old.special_indexes)
-                == (&new.columns, &new.checks, &new.foreign_keys, &new.special_indexes)
-        })
-    };
-    let tables = before.tables().filter(|table| !is_same(table)).map(|table| Securable::table(table));
-    let sequences = before.sequences().filter(|known| known.owner.is_none() && after.sequence(known.id).is_none());
-    let gone = before.objects().filter(|known| known.extension.is_none() && after.object(known.id).is_none());
-    let objects = gone.filter_map(|known| {
-        let table = || before.tables().find(|table| known.goes_with(table.id)).map(|table| Securable::table(table));
-        Securable::object(known).or_else(table)
-    });
-    let mut lost = tables.chain(sequences.map(|sequence| Securable::sequence(sequence))).chain(objects);
-    let Some(other) = lost.find(|lost| !owned.contains(lost)) else { return Ok(()) };
-    let message = "cannot drop desired object(s) because other objects depend on them";
-    Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-        .with_detail(format!("{} depends on {}", owner::described(before, &other), owner::described(before, object)))
-        .with_hint("Use DROP ... CASCADE to drop the dependent objects too."))
 }

@@ -33,11 +33,6 @@ impl OwnStatement for MaterializedStatement {
                     session.refresh(name, *concurrently, *with_data).await?;
                     "REFRESH MATERIALIZED VIEW".to_owned()
                 }
-                MaterializedStatement::Drop { names, if_exists, cascade } => {
-                    let change = Change::Drop { names, if_exists: *if_exists, cascade: *cascade };
-                    session.schema_change(SchemaStatement::Materialized(&change), false).await?;
-                    "DROP MATERIALIZED VIEW".to_owned()
-                }
                 MaterializedStatement::Alter(statement) => {
                     if let Statement::AlterTable(alter) = &**statement {
                         materialized::resolve(&session.snapshot(), &alter.name)?;

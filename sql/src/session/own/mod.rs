@@ -51,7 +51,7 @@ const READERS: [(&[&str], Reader); 11] = [
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
     (&["ALTER"], |sql, _| Ok(pg::AlterTable::parse(sql)?.map(shared))),
     (&["ALTER"], |sql, _| Ok(AlterDomain::parse(sql)?.map(shared))),
-    (&["CREATE", "REFRESH", "ALTER", "DROP"], |sql, _| Ok(statement::materialized::parse(sql)?.map(shared))),
+    (&["CREATE", "REFRESH", "ALTER"], |sql, _| Ok(statement::materialized::parse(sql)?.map(shared))),
     (&["SET"], |sql, body| Ok(constraints::parse(sql, body)?.map(shared))),
     (&["CREATE", "ALTER"], |sql, body| Ok(borders::parse(sql, body)?.map(shared))),
     (&["CREATE", "ALTER", "DROP", "COMMENT"], |sql, body| match pg::DatabaseStatement::is_begun_by(body) {

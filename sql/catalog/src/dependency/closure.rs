@@ -1,0 +1,146 @@
+//! All that a DROP takes with it, and what the client hears of that. PURE.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use pg::{
+    DependencyKind,
+    oids::{object_of, table_of},
+};
+
+use super::Graph;
+use crate::{
+    Address, CatalogSnapshot, Entity,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+
+/// A message lists at most so many dependents, as in PostgreSQL.
+const MAX_LISTED: usize = 100;
+
+/// How the search has reached an entity, on all ways together.
+#[derive(Clone, Copy, Default)]
+struct Reached {
+    /// The entity was named, or goes without CASCADE.
+    is_silent: bool,
+    /// The search came from the partition, or from the member above.
+    with_partition: bool,
+}
+
+/// Some entities and all that depends on them.
+pub struct Closure<'a> {
+    graph: Graph<'a>,
+    named: Vec<Address>,
+    reached: BTreeMap<Address, Reached>,
+    /// Each entity behind its dependents, with the entity that has led to it.
+    order: Vec<(Address, Option<Address>)>,
+}
+
+impl<'a> Closure<'a> {
+    /// 2BP01 for a named entity that is a part of another one, such as the index of a constraint.
+    pub fn of(catalog: &'a CatalogSnapshot, named: &[Address]) -> SqlResult<Self> {
+        let mut closure =
+            Closure { graph: Graph::new(catalog), named: named.to_vec(), reached: BTreeMap::new(), order: Vec::new() };
+        for address in named {
+            closure.visit(*address, Reached { is_silent: true, with_partition: false }, None)?;
+        }
+        for (address, _) in closure.order.clone() {
+            let above =
+                closure.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
+            if let Some(above) = above.filter(|_| !closure.reached[&address].with_partition) {
+                return Err(closure.required(address, above.referenced));
+            }
+        }
+        Ok(closure)
+    }
+
+    /// The entity goes, by itself or with its relation.
+    pub fn has(&self, address: Address) -> bool {
+        self.reached.contains_key(&address) || self.reached.contains_key(&address.whole())
+    }
+
+    /// All entities, each behind its dependents.
+    pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Address> {
+        self.order.iter().map(|(address, _)| *address)
+    }
+
+    fn visit(&mut self, address: Address, how: Reached, cause: Option<Address>) -> SqlResult<()> {
+        if let Some(known) = self.reached.get_mut(&address) {
+            known.is_silent |= how.is_silent;
+            known.with_partition |= how.with_partition;
+        }
+        if self.has(address) {
+            return Ok(());
+        }
+        let is_owner = |kind| matches!(kind, DependencyKind::Internal | DependencyKind::Extension);
+        let owners = self.graph.dependencies(address).into_iter().filter(|row| is_owner(row.kind));
+        match Vec::from_iter(owners).into_iter().map(|row| row.referenced).find(|owner| !self.has(*owner)) {
+            Some(owner) if cause.is_some() => {
+                self.visit(owner, Reached::default(), cause)?;
+                return self.visit(address, how, cause);
+            }
+            Some(owner) if self.named.iter().any(|named| named.covers(owner)) => return Ok(()),
+            Some(owner) => return Err(self.required(address, owner)),
+            None => self.reached.insert(address, how),
+        };
+        let mut dependents = self.graph.dependents(address);
+        // The newest entity goes first.
+        dependents
+            .sort_by_cached_key(|row| (Reverse((self.age(row.dependent), row.dependent.oid)), row.dependent.column));
+        for row in dependents {
+            let with_partition = matches!(row.kind, DependencyKind::PartitionPri | DependencyKind::PartitionSec);
+            self.visit(
+                row.dependent,
+                Reached { is_silent: row.kind != DependencyKind::Normal, with_partition },
+                Some(address),
+            )?;
+        }
+        self.order.push((address, cause));
+        Ok(())
+    }
+
+    /// Ids count up in the order of creation.
+    fn age(&self, address: Address) -> Option<u32> {
+        let holder = || self.graph.catalog.entity(address).and_then(Entity::table).map(|table| table.id);
+        object_of(address.oid).or(table_of(address.oid)).or_else(holder)
+    }
+
+    fn required(&self, part: Address, owner: Address) -> SqlError {
+        let [part, owner] = [part, owner].map(|address| self.graph.catalog.described(address));
+        SqlError::new(
+            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            format!("cannot drop {part} because {owner} requires it"),
+        )
+        .with_hint(format!("You can drop {owner} instead."))
+    }
+
+    /// The notice of CASCADE. Without `cascade`, 2BP01 when more would go than the named entities and their parts.
+    pub fn report(&self, cascade: bool) -> SqlResult<Option<SqlError>> {
+        let described = |address| self.graph.catalog.described(address);
+        let is_listed =
+            |address: Address| !self.reached[&address].is_silent && (address.column == 0 || !self.has(address.whole()));
+        let listed = self.order.iter().rev().filter(|(address, _)| is_listed(*address));
+        let listed = Vec::from_iter(listed.filter_map(|(address, cause)| Some((*address, (*cause)?))));
+        let mut lines = Vec::from_iter(listed.iter().take(MAX_LISTED).map(|(address, cause)| match cascade {
+            true => format!("drop cascades to {}", described(*address)),
+            false => format!("{} depends on {}", described(*address), described(*cause)),
+        }));
+        match listed.len().saturating_sub(MAX_LISTED) {
+            0 => {}
+            1 => lines.push("and 1 other object".to_owned()),
+            more => lines.push(format!("and {more} other objects")),
+        }
+        let notice = |message: String| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
+        let refusal = match (&lines[..], cascade, &self.named[..]) {
+            ([], ..) => return Ok(None),
+            ([one], true, _) => return Ok(Some(notice(one.clone()))),
+            (_, true, _) => {
+                let message = format!("drop cascades to {} other objects", listed.len());
+                return Ok(Some(notice(message).with_detail(lines.join("\n"))));
+            }
+            (.., [named]) => format!("cannot drop {} because other objects depend on it", described(*named)),
+            _ => "cannot drop desired object(s) because other objects depend on them".to_owned(),
+        };
+        Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, refusal)
+            .with_detail(lines.join("\n"))
+            .with_hint("Use DROP ... CASCADE to drop the dependent objects too."))
+    }
+}

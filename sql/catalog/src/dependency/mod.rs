@@ -1,0 +1,169 @@
+//! Dependencies among [entities](crate::entity): the rows of `pg_depend`, and all that a DROP takes with it (manual, 5.14 and 53.18).
+//!
+//! ```text
+//!   descriptor ── of_table, of_object ──▶ dependencies ──▶ pg_depend
+//!                                              └── Graph ──▶ Closure: what goes, in which order, and what RESTRICT refuses
+//! ```
+//!
+//! No record stores these rows. They follow from the descriptors, so no statement has to maintain them.
+
+mod closure;
+mod of_object;
+mod of_table;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use closure::Closure;
+pub use of_table::{PartitionMember, partition_members};
+use pg::{
+    Dependency, DependencyKind, ObjectKind,
+    dependencies::{PG_EXTENSION, PG_NAMESPACE},
+    oids::{object_of, table_of},
+};
+
+use crate::{Address, CatalogSnapshot, Entity, Object, Sequence, Table, system::oids};
+
+/// The dependencies of the tables, sequences and objects with these ids, and of their parts.
+pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
+    let (ids, mut rows) = (BTreeSet::from_iter(ids), Rows::default());
+    ids.iter().filter_map(|id| catalog.by_id(*id)).for_each(|table| of_table::add(&mut rows, catalog, table));
+    ids.iter().filter_map(|id| catalog.sequence(*id)).for_each(|sequence| add_sequence(&mut rows, catalog, sequence));
+    of_object::add(&mut rows, catalog, ids.iter().filter_map(|id| catalog.object(*id)));
+    rows.0.into_iter().collect()
+}
+
+/// All dependencies of a database.
+pub fn all(catalog: &CatalogSnapshot) -> Vec<Dependency> {
+    let tables = catalog.tables().map(|table| table.id);
+    let sequences = catalog.sequences().map(|sequence| sequence.id);
+    of(catalog, tables.chain(sequences).chain(catalog.objects().map(|object| object.id)))
+}
+
+/// The dependencies on an entity, or on the columns of a relation.
+pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
+    Graph::new(catalog).dependents(address)
+}
+
+#[derive(Default)]
+struct Rows(BTreeSet<Dependency>);
+
+impl Rows {
+    fn add(&mut self, dependent: Address, kind: DependencyKind, referenced: impl IntoIterator<Item = Address>) {
+        self.0.extend(referenced.into_iter().map(|referenced| Dependency { dependent, referenced, kind }));
+    }
+}
+
+fn schema_address(catalog: &CatalogSnapshot, name: &str) -> Address {
+    Address::new(PG_NAMESPACE, oids::schema_of(catalog, name))
+}
+
+/// Nothing depends on a built-in object, because it cannot be dropped.
+fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
+    catalog.entity(address).is_some()
+}
+
+fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence) {
+    let own = Address::relation(oids::of(sequence.id));
+    rows.add(own, DependencyKind::Normal, [schema_address(catalog, &sequence.schema)]);
+    let Some((owner, table)) = sequence.owner.and_then(|owner| Some((owner, catalog.by_id(owner.table)?))) else {
+        return;
+    };
+    let is_identity =
+        table.columns.iter().any(|column| column.sequence == Some(sequence.id) && column.identity.is_some());
+    let kind = if is_identity { DependencyKind::Internal } else { DependencyKind::Auto };
+    rows.add(own, kind, [Address { column: owner.column, ..table.address() }]);
+}
+
+/// The dependencies around some entities. The graph reads a descriptor when a question needs it.
+struct Graph<'a> {
+    catalog: &'a CatalogSnapshot,
+    /// Ids of the descriptors whose dependencies are here.
+    read: BTreeSet<u32>,
+    /// Ids of the descriptors whose possible dependents were read too.
+    searched: BTreeSet<u32>,
+    /// By the whole object that is referenced.
+    incoming: BTreeMap<Address, Vec<Dependency>>,
+    /// By the dependent.
+    outgoing: BTreeMap<Address, Vec<Dependency>>,
+}
+
+impl<'a> Graph<'a> {
+    fn new(catalog: &'a CatalogSnapshot) -> Self {
+        let (read, searched) = (BTreeSet::new(), BTreeSet::new());
+        Graph { catalog, read, searched, incoming: BTreeMap::new(), outgoing: BTreeMap::new() }
+    }
+
+    fn dependents(&mut self, address: Address) -> Vec<Dependency> {
+        self.search(address);
+        let rows = self.incoming.get(&address.whole()).into_iter().flatten();
+        rows.filter(|row| address.covers(row.referenced)).copied().collect()
+    }
+
+    fn dependencies(&mut self, address: Address) -> Vec<Dependency> {
+        self.search(address);
+        self.outgoing.get(&address).cloned().unwrap_or_default()
+    }
+
+    /// Reads the descriptor of an entity, and all descriptors that may depend on it.
+    fn search(&mut self, address: Address) {
+        let catalog = self.catalog;
+        let mut ids = match catalog.entity(address) {
+            None => return,
+            Some(Entity::Schema(name)) => catalog.members_of(name),
+            Some(Entity::Sequence(sequence)) => self.around(sequence.id, &sequence.name),
+            Some(Entity::Object(object)) => self.around(object.id, &object.name),
+            Some(part) => part.table().map(|table| self.around(table.id, &table.name)).unwrap_or_default(),
+        };
+        if address.class == PG_EXTENSION {
+            let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
+            ids.extend(members.map(|member| member.id));
+        }
+        ids.retain(|id| self.read.insert(*id));
+        for row in of(catalog, ids) {
+            self.incoming.entry(row.referenced.whole()).or_default().push(row);
+            self.outgoing.entry(row.dependent).or_default().push(row);
+        }
+    }
+
+    /// A descriptor's id, and the ids of those that may depend on it. Empty after the first call.
+    fn around(&mut self, id: u32, name: &str) -> Vec<u32> {
+        if !self.searched.insert(id) {
+            return Vec::new();
+        }
+        let catalog = self.catalog;
+        let operator = catalog.object(id).filter(|object| object.kind == ObjectKind::Operator);
+        // The descriptor of an operator's user has the function behind the operator.
+        let used = operator.into_iter().flat_map(|operator| &operator.objects).chain([&id]);
+        let mut ids = Vec::from_iter(used.flat_map(|id| catalog.users_of(*id)).map(|user| user.id).chain([id]));
+        if let Some(table) = catalog.by_id(id) {
+            let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == id));
+            ids.extend(
+                table.family.referrers.iter().chain(&table.family.children).copied().chain(owned.map(|own| own.id)),
+            );
+        }
+        ids.extend(catalog.tables().filter(|table| may_use(catalog, table, id, name)).map(|table| table.id));
+        ids
+    }
+}
+
+/// A table's columns or expressions may use the descriptor with this id and name.
+fn may_use(catalog: &CatalogSnapshot, table: &Table, id: u32, name: &str) -> bool {
+    let is_typed = table.columns.iter().any(|column| {
+        let oid = column.column_type.pg_type.oid();
+        column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
+    });
+    let has = |text: &str, word: &str| {
+        text.as_bytes().windows(word.len().max(1)).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    let mut texts = table.expressions().chain(table.special_indexes.iter().map(|index| index.definition.as_str()));
+    is_typed
+        || match catalog.object(id).map(|object: &Object| object.kind) {
+            Some(ObjectKind::Function | ObjectKind::Operator) => {
+                table.family.callable.objects().iter().any(|own| own.id == id)
+            }
+            None | Some(ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass) => {
+                texts.any(|text| has(text, name))
+            }
+            Some(_) => false,
+        }
+}

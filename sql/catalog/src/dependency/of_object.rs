@@ -1,0 +1,93 @@
+//! The dependencies of views, types, functions, operators, triggers and extensions. The crate `pg` finds them when it makes an object. PURE.
+
+use pg::{
+    Dependency,
+    DependencyKind::{Extension, Internal, Normal},
+    Names, ObjectKind,
+    dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_REWRITE},
+    oids::{id_of, object_of},
+};
+
+use super::{Rows, is_droppable, schema_address};
+use crate::{Address, CatalogSnapshot, Object, callable::may_call, names, system::oids};
+
+pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
+    let mut made = Vec::new();
+    for object in objects {
+        match object.kind {
+            ObjectKind::Schema | ObjectKind::Database | ObjectKind::Note => {}
+            ObjectKind::Extension => {
+                rows.add(
+                    Address::new(PG_EXTENSION, oids::view(object.id)),
+                    Normal,
+                    [schema_address(catalog, &object.schema)],
+                );
+            }
+            _ => made.push(object),
+        }
+    }
+    match names::groups(made.iter().map(|object| object.id), catalog) {
+        Ok(groups) => {
+            let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
+            members.zip(made).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
+        }
+        Err(_) => made.into_iter().for_each(|object| match names::about(object.id, catalog) {
+            Ok(names) => add_made(rows, catalog, object, &names),
+            Err(_) => add_broken(rows, catalog, object),
+        }),
+    }
+}
+
+/// An object that cannot be made any more still goes with its schema and its tables. So CASCADE can remove it.
+fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
+    let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
+    rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
+}
+
+fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &Names) {
+    let rule = Address::new(PG_REWRITE, oids::rule(object.id));
+    for Dependency { dependent, referenced, kind } in names.dependencies(object.id) {
+        let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
+        // The hidden view of a materialized view or of a policy counts only with its query.
+        let dependent = match object.kind {
+            ObjectKind::View if is_query => rule,
+            ObjectKind::View if dependent.column != 0 => continue,
+            ObjectKind::Query | ObjectKind::Condition if !is_query || is_inner => continue,
+            ObjectKind::Query => rule,
+            ObjectKind::Condition => {
+                let mut policies = object.rule_of.into_iter().flat_map(|table| catalog.policies_of(table));
+                let Some(policy) = policies.find(|own| own.conditions().any(|id| id == object.id)) else { continue };
+                Address::new(PG_POLICY, oids::of(policy.id))
+            }
+            _ => dependent,
+        };
+        rows.add(dependent, kind, meant(catalog, object, referenced));
+    }
+    if let (ObjectKind::Query, Some(table)) = (object.kind, object.rule_of) {
+        rows.add(rule, Internal, [Address::relation(oids::of(table))]);
+    }
+    if let Some(extension) = object.extension {
+        let extension = Address::new(PG_EXTENSION, oids::view(extension));
+        names.addresses(object.id).into_iter().for_each(|own| rows.add(own, Extension, [extension]));
+    }
+}
+
+/// What an address of the crate `pg` means in the catalog.
+fn meant(catalog: &CatalogSnapshot, user: &Object, referenced: Address) -> Vec<Address> {
+    let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
+    let column =
+        table.and_then(|table| Some((table, table.visible().nth((referenced.column as usize).checked_sub(1)?)?.0)));
+    match (referenced.class, column, object_of(referenced.oid).and_then(|id| catalog.object(id))) {
+        (PG_NAMESPACE, ..) => vec![schema_address(catalog, &user.schema)],
+        (_, Some((table, at)), _) => vec![table.column_address(at)],
+        // The crate `pg` has the function behind an operator in the operator's place.
+        (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
+            let is_said = |called: &Object| user.statements.iter().any(|text| may_call(text, called));
+            let operators =
+                catalog.users_of(function.id).filter(|own| own.kind == ObjectKind::Operator && is_said(own));
+            let operators = Vec::from_iter(operators.flat_map(|own| catalog.addresses(own.id).unwrap_or_default()));
+            (operators.is_empty() || is_said(function)).then_some(referenced).into_iter().chain(operators).collect()
+        }
+        _ => Vec::from_iter(is_droppable(catalog, referenced).then_some(referenced)),
+    }
+}

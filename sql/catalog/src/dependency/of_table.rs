@@ -1,0 +1,186 @@
+//! The dependencies of a table and of its parts. PURE.
+
+use pg::{
+    DependencyKind::{Auto, Internal, Normal, PartitionPri, PartitionSec},
+    ObjectKind,
+    dependencies::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPCLASS, PG_POLICY, PG_TYPE},
+    oids::{row_type, row_type_array},
+};
+
+use super::{Rows, is_droppable, schema_address};
+use crate::{
+    Address, CatalogSnapshot, Table, TableDescriptor, callable::may_call, descriptor::SpecialIndex, directory::words,
+    names, system::oids,
+};
+
+pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
+    let mut adding = Adding { rows, catalog, table };
+    adding.table();
+    table.visible().for_each(|(at, _)| adding.column(at));
+    adding.indexes();
+    table.special_indexes.iter().for_each(|index| adding.special_index(index));
+    adding.constraints();
+    for member in partition_members(catalog, table) {
+        rows.add(member.own, PartitionPri, [member.above]);
+        rows.add(member.own, PartitionSec, [table.address()]);
+    }
+}
+
+struct Adding<'a> {
+    rows: &'a mut Rows,
+    catalog: &'a CatalogSnapshot,
+    table: &'a Table,
+}
+
+fn columns(table: &TableDescriptor, positions: impl IntoIterator<Item = usize>) -> Vec<Address> {
+    positions.into_iter().map(|at| table.column_address(at)).collect()
+}
+
+impl Adding<'_> {
+    fn table(&mut self) {
+        let (table, own) = (self.table, self.table.address());
+        self.rows.add(own, Normal, [schema_address(self.catalog, &table.schema)]);
+        let [row, array] = [row_type(own.oid), row_type_array(own.oid)].map(|oid| Address::new(PG_TYPE, oid));
+        self.rows.add(row, Internal, [own]);
+        self.rows.add(array, Internal, [row]);
+        let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
+        self.rows.add(own, if table.family.partition.is_some() { Auto } else { Normal }, parents);
+        if let Some(key) = &table.family.partitioned_by {
+            columns(table, table.read_by(key)).into_iter().for_each(|column| self.rows.add(column, Internal, [own]));
+            // `RANGE (a, b)` reads as a row behind its first word.
+            self.named_in(own, key.split_once(' ').map_or(key, |(_, list)| list));
+        }
+        for policy in self.catalog.policies_of(table.id) {
+            self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [own]);
+        }
+    }
+
+    fn column(&mut self, at: usize) {
+        let (table, column, own) = (self.table, &self.table.columns[at], self.table.column_address(at));
+        let of_type = Address::new(PG_TYPE, column.column_type.pg_type.oid());
+        self.rows.add(own, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
+        let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
+        if let Some(text) = &column.generated {
+            self.rows.add(default, Internal, [own]);
+            self.rows.add(default, Normal, columns(table, table.read_by(text)));
+            self.named_in(default, text);
+        } else if let Some(text) = &column.default {
+            self.rows.add(default, Auto, [own]);
+            match column.sequence {
+                Some(sequence) => self.rows.add(default, Normal, [Address::relation(oids::of(sequence))]),
+                None => self.named_in(default, text),
+            }
+        }
+    }
+
+    /// A part goes with the columns that it has, or with the table.
+    fn over(&mut self, part: Address, positions: impl IntoIterator<Item = usize>) {
+        let columns = columns(self.table, positions);
+        self.rows.add(part, Auto, columns.is_empty().then(|| self.table.address()).into_iter().chain(columns));
+    }
+
+    fn indexes(&mut self) {
+        let table = self.table;
+        if table.primary_key.is_some() {
+            let constraint = Address::new(PG_CONSTRAINT, oids::primary_constraint(table));
+            self.over(constraint, table.key.iter().copied());
+            self.rows.add(Address::relation(oids::primary_index(table)), Internal, [constraint]);
+        }
+        for index in &table.indexes {
+            let own = Address::relation(oids::of(index.id));
+            let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::unique_constraint(index)));
+            self.over(constraint.unwrap_or(own), index.positions());
+            self.rows.add(own, Internal, constraint);
+        }
+    }
+
+    fn special_index(&mut self, index: &SpecialIndex) {
+        let (table, own) = (self.table, Address::relation(oids::of(index.id)));
+        let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
+        let clauses = index.clauses();
+        let included = clauses.included.iter().filter_map(|name| table.position(name));
+        self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+        texts().for_each(|text| self.named_in(own, text));
+        let classes =
+            clauses.keys.iter().filter_map(|key| self.catalog.operator_class(index.method(), key.class.as_ref()?));
+        let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
+        self.rows.add(own, Normal, classes.filter(|address| address.class == PG_OPCLASS));
+    }
+
+    fn constraints(&mut self) {
+        let (catalog, table) = (self.catalog, self.table);
+        for check in &table.checks {
+            let own = Address::new(PG_CONSTRAINT, oids::of(check.id));
+            self.over(own, table.read_by(&check.expr));
+            self.named_in(own, &check.expr);
+        }
+        for key in &table.foreign_keys {
+            let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
+            self.over(own, key.columns.iter().copied());
+            for parent in catalog.with_partitions(key.parent) {
+                let Ok(key) = catalog.key_within(key, parent) else { continue };
+                self.rows.add(own, Normal, columns(parent, key.referenced.iter().copied()));
+                self.rows.add(own, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
+            }
+        }
+    }
+
+    /// A part needs the objects that its expression names. Only an expression with the name of such an object is analysed.
+    fn named_in(&mut self, part: Address, text: &str) {
+        let (catalog, table, words) = (self.catalog, self.table, words(text));
+        let may_be_named = |id: u32| match catalog.object(id) {
+            Some(object) => object.kind == ObjectKind::Type || may_call(text, object),
+            None => catalog.sequence(id).is_some(),
+        };
+        if !words.contains("regclass") && !catalog.candidates_in(&words).into_iter().any(may_be_named) {
+            return;
+        }
+        match names::of_table(table, catalog)
+            .and_then(|names| Ok(names.references((&table.schema, &table.name), text)?))
+        {
+            Ok(named) => self.rows.add(part, Normal, named.into_iter().filter(|named| is_droppable(catalog, *named))),
+            Err(error) => tracing::error!(table = table.name, %error, "the dependencies of an expression are unknown"),
+        }
+    }
+}
+
+/// An index or a constraint that a partition has for one of the partitioned table.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionMember {
+    /// The partition's.
+    pub own: Address,
+    /// The partitioned table's.
+    pub above: Address,
+}
+
+/// Those of a partition; none for another table.
+pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<PartitionMember> {
+    let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
+    let (mut indexes, mut constraints) = (Vec::new(), Vec::new());
+    if table.primary_key.is_some() && parent.primary_key.is_some() {
+        indexes.push([table, parent].map(oids::primary_index));
+        constraints.push([table, parent].map(oids::primary_constraint));
+    }
+    let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[own, _]| *own != oids::of(id));
+    for above in &parent.indexes {
+        let own = table.indexes.iter().find(|own| own.is_like((table, parent), above) && is_free(&indexes, own.id));
+        let Some(own) = own else { continue };
+        indexes.push([own.id, above.id].map(oids::of));
+        constraints.extend(own.constraint.then(|| [own, above].map(oids::unique_constraint)));
+    }
+    for above in &parent.special_indexes {
+        let own = table.special_indexes.iter().find(|own| own.is_like(above) && is_free(&indexes, own.id));
+        indexes.extend(own.map(|own| [own.id, above.id].map(oids::of)));
+    }
+    for above in &parent.foreign_keys {
+        let alike = table
+            .foreign_keys
+            .iter()
+            .filter(|own| own.is_like((table, parent), above) && is_free(&constraints, own.id));
+        let own = alike.min_by_key(|own| own.name != above.name);
+        constraints.extend(own.map(|own| [own.id, above.id].map(oids::of)));
+    }
+    let indexes = indexes.into_iter().map(|pair| pair.map(Address::relation));
+    let constraints = constraints.into_iter().map(|pair| pair.map(|oid| Address::new(PG_CONSTRAINT, oid)));
+    indexes.chain(constraints).map(|[own, above]| PartitionMember { own, above }).collect()
+}

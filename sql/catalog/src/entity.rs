@@ -1,0 +1,215 @@
+//! One view of every kind of object and of its parts. An [`Address`] names an entity, as in PostgreSQL. PURE.
+//!
+//! Comments, [dependencies](crate::dependency), DROP and the messages about them know addresses alone.
+
+use pg::{
+    ObjectKind,
+    dependencies::{PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_NAMESPACE, PG_OPFAMILY, PG_POLICY, PG_TYPE},
+    oids::{id_of, object_of, table_of},
+};
+
+use crate::{
+    Address, CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
+    access::{Class, Securable},
+    descriptor::PUBLIC_SCHEMA,
+    error::SqlResult,
+    name::quoted,
+    names,
+    protection::Policy,
+    system::oids,
+};
+
+/// What an address means in a catalog.
+#[derive(Clone, Copy, Debug)]
+pub enum Entity<'a> {
+    /// A schema, by name.
+    Schema(&'a str),
+    /// A table or a materialized view.
+    Table(&'a Table),
+    /// The type of a table's rows, or its array.
+    RowType(&'a Table),
+    /// The column at a position.
+    Column(&'a Table, usize),
+    /// The default, or the generation expression, of the column at a position.
+    Default(&'a Table, usize),
+    /// An index, by name.
+    Index(&'a Table, &'a str),
+    /// A constraint, by name.
+    Constraint(&'a Table, &'a str),
+    /// A policy.
+    Policy(&'a Table, &'a Policy),
+    /// A sequence.
+    Sequence(&'a Sequence),
+    /// Any other object, or a part of one.
+    Object(&'a Object),
+}
+
+impl<'a> Entity<'a> {
+    /// The table whose descriptor or protection has the entity.
+    pub fn table(self) -> Option<&'a Table> {
+        match self {
+            Entity::Table(table)
+            | Entity::RowType(table)
+            | Entity::Column(table, _)
+            | Entity::Default(table, _)
+            | Entity::Index(table, _)
+            | Entity::Constraint(table, _)
+            | Entity::Policy(table, _) => Some(table),
+            Entity::Schema(_) | Entity::Sequence(_) | Entity::Object(_) => None,
+        }
+    }
+}
+
+impl TableDescriptor {
+    /// The table's address.
+    pub fn address(&self) -> Address {
+        Address::relation(oids::of(self.id))
+    }
+
+    /// The address of the column at a position.
+    pub fn column_address(&self, at: usize) -> Address {
+        Address { column: self.columns[at].id, ..self.address() }
+    }
+
+    /// The address of the constraint with a name.
+    pub fn constraint_address(&self, name: &str) -> Option<Address> {
+        oids::constraints(self).find(|(_, known)| *known == name).map(|(oid, _)| Address::new(PG_CONSTRAINT, oid))
+    }
+}
+
+impl CatalogSnapshot {
+    /// `None` for a built-in object other than the schema `public`, and for an address that means nothing.
+    pub fn entity(&self, address: Address) -> Option<Entity<'_>> {
+        let Address { class, oid, column } = address;
+        if let Some(object) = object_of(oid).or(table_of(oid)).and_then(|id| self.object(id)) {
+            return Some(if class == PG_NAMESPACE { Entity::Schema(&object.name) } else { Entity::Object(object) });
+        }
+        let position = |table: &Table, id: u32| table.columns.iter().position(|column| column.id == id);
+        let is_it = |(own, _): &(u32, &String)| *own == oid;
+        match (class, self.table_with(oid)) {
+            (PG_NAMESPACE, _) if oid == oids::PUBLIC_NAMESPACE => Some(Entity::Schema(PUBLIC_SCHEMA)),
+            (PG_ATTRDEF, _) => {
+                let (table, id) = oids::column_of_default(self, oid)?;
+                Some(Entity::Default(table, position(table, id)?))
+            }
+            (PG_POLICY, _) => self
+                .policies()
+                .find(|(_, own)| Some(own.id) == id_of(oid))
+                .map(|(table, own)| Entity::Policy(table, own)),
+            (PG_TYPE, Some(table)) => Some(Entity::RowType(table)),
+            (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(is_it)?.1)),
+            (PG_CLASS, Some(table)) if column != 0 => Some(Entity::Column(table, position(table, column)?)),
+            (PG_CLASS, Some(table)) if address == table.address() => Some(Entity::Table(table)),
+            (PG_CLASS, Some(table)) => Some(Entity::Index(table, oids::indexes(table).find(is_it)?.1)),
+            (PG_CLASS, None) => self.sequence(id_of(oid)?).map(Entity::Sequence),
+            _ => None,
+        }
+    }
+
+    /// All policies, with their tables.
+    pub fn policies(&self) -> impl Iterator<Item = (&Table, &Policy)> {
+        self.tables().flat_map(|table| self.policies_of(table.id).iter().map(move |policy| (table, policy)))
+    }
+
+    /// The ids of the tables, sequences and objects in a schema.
+    pub fn members_of(&self, schema: &str) -> Vec<u32> {
+        let is_member = |object: &&Object| {
+            object.schema == schema && Securable::object(object).is_some_and(|own| own.class != Class::Schema)
+        };
+        let classes = self.of_kind(ObjectKind::OperatorClass).filter(|class| class.schema == schema);
+        (self.tables().filter(|table| table.schema == schema).map(|table| table.id))
+            .chain(self.sequences().filter(|sequence| sequence.schema == schema).map(|sequence| sequence.id))
+            .chain(self.objects().filter(is_member).chain(classes).map(|object| object.id))
+            .collect()
+    }
+
+    /// The addresses of the table, the sequence or the object with an id.
+    pub fn addresses(&self, id: u32) -> SqlResult<Vec<Address>> {
+        Ok(match self.object(id).map(|object| object.kind) {
+            None => vec![Address::relation(oids::of(id))],
+            Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
+            Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, oids::view(id))],
+            Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, oids::view(id))],
+            Some(_) => names::about(id, self)?.addresses(id),
+        })
+    }
+
+    /// The addresses of an object of users that has an owner.
+    pub fn addresses_of(&self, object: &Securable) -> SqlResult<Vec<Address>> {
+        match (object.class, self.table_with(object.oid), object_of(object.oid)) {
+            (Class::Schema, ..) => Ok(vec![Address::new(PG_NAMESPACE, object.oid)]),
+            (Class::Index, Some(table), _) => {
+                let own = oids::indexes(table).filter(|(_, name)| **name == object.name);
+                Ok(own.map(|(oid, _)| Address::relation(oid)).collect())
+            }
+            (.., Some(id)) => self.addresses(id),
+            _ => Ok(vec![Address::relation(object.oid)]),
+        }
+    }
+
+    /// The object whose owner may change an entity: the entity itself, or its relation.
+    pub fn holder(&self, entity: Entity<'_>) -> SqlResult<Option<Securable>> {
+        Ok(match entity {
+            Entity::Schema(name) => Some(self.securable_schema(name)?),
+            Entity::Index(table, name) => Some(Securable::index(table, name)),
+            Entity::Sequence(sequence) => Some(Securable::sequence(sequence)),
+            Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
+                names::about(object.id, self)?.relation_of(object.id).and_then(|oid| self.securable(oid))
+            }
+            Entity::Object(object) => Securable::object(object),
+            part => part.table().map(|table| Securable::table(table)),
+        })
+    }
+
+    /// A relation's name, with its schema unless the search path finds the relation.
+    fn shown_relation(&self, schema: &str, name: &str) -> String {
+        match self.searched().schemas().find(|searched| self.has_relation(searched, name)) {
+            Some(found) if found == schema => quoted(name),
+            _ => format!("{}.{}", quoted(schema), quoted(name)),
+        }
+    }
+
+    /// An entity as PostgreSQL's messages name it.
+    pub fn described(&self, address: Address) -> String {
+        let relation = |table: &Table| self.shown_relation(&table.schema, &table.name);
+        let whole = |table: &Table| format!("{} {}", Securable::table(table).class.noun(), relation(table));
+        let column = |table: &Table, at: usize| format!("column {} of {}", table.columns[at].name, whole(table));
+        match self.entity(address) {
+            None => format!("object {}", address.oid),
+            Some(Entity::Schema(name)) => format!("schema {name}"),
+            Some(Entity::Table(table)) => whole(table),
+            Some(Entity::RowType(table)) => {
+                let is_array = address.oid != pg::oids::row_type(oids::of(table.id));
+                format!("type {}{}", relation(table), if is_array { "[]" } else { "" })
+            }
+            Some(Entity::Column(table, at)) => column(table, at),
+            Some(Entity::Default(table, at)) => format!("default value for {}", column(table, at)),
+            Some(Entity::Index(table, name)) => format!("index {}", self.shown_relation(&table.schema, name)),
+            Some(Entity::Constraint(table, name)) => format!("constraint {name} on {}", whole(table)),
+            Some(Entity::Policy(table, policy)) => format!("policy {} on {}", policy.name, whole(table)),
+            Some(Entity::Sequence(own)) => format!("sequence {}", self.shown_relation(&own.schema, &own.name)),
+            Some(Entity::Object(object)) => self.described_object(object, address),
+        }
+    }
+
+    fn described_object(&self, object: &Object, address: Address) -> String {
+        let view = || format!("view {}", self.shown_relation(&object.schema, &object.name));
+        match (object.kind, object.rule_of) {
+            (ObjectKind::Query, Some(table)) => {
+                format!("rule _RETURN on {}", self.described(Address::relation(oids::of(table))))
+            }
+            (ObjectKind::View, _) if address.oid == oids::rule(object.id) => format!("rule _RETURN on {}", view()),
+            (ObjectKind::View, _) if address == Address::relation(oids::view(object.id)) => view(),
+            (ObjectKind::Extension, _) => format!("extension {}", object.name),
+            (ObjectKind::OperatorClass, _) => {
+                let noun = if address.class == PG_OPFAMILY { "family" } else { "class" };
+                format!("operator {noun} {} for access method {}", object.name, object.access_method())
+            }
+            _ => {
+                let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
+                let shown = names::about(object.id, self).ok().and_then(|names| names.described(address, &schemas));
+                shown.unwrap_or_else(|| format!("object {}", object.name))
+            }
+        }
+    }
+}

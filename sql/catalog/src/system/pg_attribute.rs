@@ -1,0 +1,136 @@
+//! `pg_attribute`: the columns of all relations.
+
+use std::sync::LazyLock;
+
+use pg::Value;
+
+use super::{
+    PG_CATALOG,
+    indexes::{self},
+    made, oids,
+    table::{SystemTable, int2, int4, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, annotation::Topic, error::SqlResult, types::PgType,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for table in snapshot.tables() {
+        let mut next = 1;
+        for (_, column) in table.visible() {
+            (next..column.id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
+            push_column(&mut rows, snapshot, table, column);
+            next = column.id + 1;
+        }
+        for index in indexes::of(table) {
+            for (number, column) in (1..).zip(&index.columns) {
+                push_attribute(
+                    &mut rows,
+                    index.oid,
+                    number,
+                    &ColumnDescriptor::new(number, &column.name, column.column_type),
+                );
+            }
+        }
+    }
+    for view in made::views(snapshot)? {
+        let relation = oids::view(view.object.id);
+        view.columns.iter().for_each(|column| push_attribute(&mut rows, relation, column.id, column));
+    }
+    rows.extend(made::of_types(snapshot, &rows, "pg_attribute")?);
+    rows.extend(SYSTEM.clone());
+    Ok(rows)
+}
+
+fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
+    push_attribute(rows, oids::of(table.id), column.id, column);
+    let parents = snapshot.parents_with_column(table, &column.name);
+    let is_local = parents == 0 || table.annotation(Topic::LocalColumn, column.id).is_some();
+    rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
+    for (topic, name) in
+        [(Topic::Statistics, "attstattarget"), (Topic::Storage, "attstorage"), (Topic::Collation, "attcollation")]
+    {
+        table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
+    }
+}
+
+fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
+    let row = column.column_type.pg_type.row();
+    let known = pg::types::row(row.oid);
+    let letter = |of: fn(&pg::types::TypeRow) -> u8| text(known.map_or('i', |known| char::from(of(known))).to_string());
+    rows.push(&[
+        ("attrelid", oid(relation)),
+        ("attname", text(&column.name)),
+        ("atttypid", oid(row.oid)),
+        ("attstattarget", int4(-1)),
+        ("attlen", int2(row.len)),
+        ("attnum", int2(number as i16)),
+        // The declared number of dimensions is not kept.
+        ("attndims", int4((row.category == 'A').into())),
+        ("attcacheoff", int4(-1)),
+        ("atttypmod", int4(column.column_type.type_mod)),
+        ("attbyval", truth(known.is_some_and(|known| known.by_val))),
+        ("attalign", letter(|known| known.align)),
+        ("attstorage", letter(|known| known.storage)),
+        ("attcompression", text("")),
+        ("attnotnull", truth(!column.nullable)),
+        ("atthasdef", truth(column.default.is_some() || column.generated.is_some())),
+        ("atthasmissing", truth(false)),
+        ("attidentity", text(identity(column))),
+        ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
+        ("attisdropped", truth(false)),
+        ("attislocal", truth(true)),
+        ("attinhcount", int4(0)),
+        ("attcollation", oid(oids::collation_of(row.pg_type))),
+    ]);
+}
+
+/// A number that a dropped column has had, or that is a hidden one's: clients such as pg_dump want them without gaps.
+fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
+    rows.push(&[
+        ("attrelid", oid(relation)),
+        ("attname", text(format!("........pg.dropped.{number}........"))),
+        ("atttypid", oid(0)),
+        ("attstattarget", int4(0)),
+        ("attlen", int2(4)),
+        ("attnum", int2(number as i16)),
+        ("attndims", int4(0)),
+        ("attcacheoff", int4(-1)),
+        ("atttypmod", int4(-1)),
+        ("attbyval", truth(true)),
+        ("attalign", text("i")),
+        ("attstorage", text("p")),
+        ("attcompression", text("")),
+        ("attnotnull", truth(false)),
+        ("atthasdef", truth(false)),
+        ("atthasmissing", truth(false)),
+        ("attidentity", text("")),
+        ("attgenerated", text("")),
+        ("attisdropped", truth(true)),
+        ("attislocal", truth(true)),
+        ("attinhcount", int4(0)),
+        ("attcollation", oid(0)),
+    ]);
+}
+
+fn identity(column: &ColumnDescriptor) -> &'static str {
+    match column.identity {
+        None => "",
+        Some(Identity::Always) => "a",
+        Some(Identity::ByDefault) => "d",
+    }
+}
+
+/// The columns of PostgreSQL's own relations.
+static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for relation in pg::relations::all() {
+        for (number, (name, oid)) in (1..).zip(&relation.columns) {
+            let column_type = PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain();
+            let column = ColumnDescriptor::new(number, (*name).to_owned(), column_type);
+            push_attribute(&mut rows, relation.oid, number, &column);
+        }
+    }
+    rows.into_rows()
+});

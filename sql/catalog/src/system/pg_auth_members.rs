@@ -1,0 +1,20 @@
+//! `pg_auth_members`: memberships in roles.
+
+use super::{
+    PG_CATALOG,
+    table::{SystemTable, oid, truth},
+};
+use crate::{CatalogSnapshot, error::SqlResult, role::Membership};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_auth_members");
+    for Membership { role, member, grantor, admin } in snapshot.roles().all_memberships() {
+        rows.push(&[
+            ("roleid", oid(role)),
+            ("member", oid(member)),
+            ("grantor", oid(grantor)),
+            ("admin_option", truth(admin)),
+        ]);
+    }
+    Ok(rows)
+}

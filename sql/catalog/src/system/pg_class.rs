@@ -1,0 +1,189 @@
+//! `pg_class`: tables, indexes, sequences, views and composite types.
+
+use std::sync::LazyLock;
+
+use pg::Value;
+
+use super::{
+    PG_CATALOG,
+    indexes::{self},
+    made, oids,
+    table::{SystemTable, int2, int4, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, TableDescriptor,
+    annotation::{Topic, WHOLE},
+    dependency::partition_members,
+    descriptor::TEMPORARY,
+    error::SqlResult,
+    family::Family,
+    types::Datum,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    snapshot.tables().for_each(|table| push_table(&mut rows, snapshot, table));
+    for sequence in snapshot.sequences() {
+        let namespace = oids::schema_of(snapshot, &sequence.schema);
+        let (oid, name) = (oids::of(sequence.id), &sequence.name);
+        let temporary = sequence.schema.starts_with(TEMPORARY);
+        // last_value, log_cnt, is_called, as PostgreSQL counts them.
+        let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
+        push_relation(&mut rows, &Relation { temporary, ..relation });
+    }
+    for made::View { object: view, columns, options } in made::views(snapshot)? {
+        let namespace = oids::schema_of(snapshot, &view.schema);
+        let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
+        let temporary = view.schema.starts_with(TEMPORARY);
+        let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
+        let has_triggers = snapshot.users_of(view.id).any(|known| known.kind == pg::ObjectKind::Trigger);
+        push_relation(
+            &mut rows,
+            &Relation {
+                temporary,
+                has_triggers,
+                options: Some(&*options.join(",")).filter(|all| !all.is_empty()),
+                ..relation
+            },
+        );
+    }
+    rows.extend(made::of_types(snapshot, &rows, "pg_class")?);
+    rows.extend(SYSTEM.clone());
+    Ok(rows)
+}
+
+/// What a row of pg_class says beside what is the same for all.
+#[derive(Default)]
+struct Relation<'a> {
+    oid: u32,
+    name: &'a str,
+    namespace: u32,
+    kind: &'static str,
+    /// Its access method.
+    method: u32,
+    columns: usize,
+    has_index: bool,
+    /// How many CHECK constraints it has.
+    checks: usize,
+    /// It has triggers, or foreign keys, of its own or on it: PostgreSQL keeps them by triggers.
+    has_triggers: bool,
+    has_rules: bool,
+    row_security: bool,
+    /// It ends with a session.
+    temporary: bool,
+    /// Its partitions, or what it is a partition of; INHERITS.
+    family: Option<&'a Family>,
+    /// `reloptions`, each as `name=value`, with commas between.
+    options: Option<&'a str>,
+}
+
+impl Relation<'_> {
+    fn is_table(&self) -> bool {
+        matches!(self.kind, "r" | "p" | "m")
+    }
+}
+
+fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
+    let partition = relation.family.and_then(|family| family.partition.as_ref());
+    let has_type = matches!(relation.kind, "r" | "p" | "v" | "m") && relation.oid >= oids::of(0);
+    rows.push(&[
+        ("oid", oid(relation.oid)),
+        ("relname", text(relation.name)),
+        ("relnamespace", oid(relation.namespace)),
+        ("reltype", oid(if has_type { pg::oids::row_type(relation.oid) } else { 0 })),
+        ("reloftype", oid(0)),
+        ("relowner", oid(oids::OWNER)),
+        ("relam", oid(relation.method)),
+        ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),
+        ("reltablespace", oid(0)),
+        ("relpages", int4(0)),
+        ("reltuples", Datum::Float4(-1.0)),
+        ("relallvisible", int4(0)),
+        ("reltoastrelid", oid(0)),
+        ("relhasindex", truth(relation.has_index)),
+        ("relisshared", truth(false)),
+        ("relpersistence", text(if relation.temporary { "t" } else { "p" })),
+        ("relkind", text(relation.kind)),
+        ("relnatts", int2(relation.columns as i16)),
+        ("relchecks", int2(relation.checks as i16)),
+        ("relhasrules", truth(relation.has_rules)),
+        ("relhastriggers", truth(relation.has_triggers)),
+        ("relhassubclass", truth(relation.family.is_some_and(|family| !family.children.is_empty()))),
+        ("relrowsecurity", truth(relation.row_security)),
+        ("relforcerowsecurity", truth(false)),
+        ("relispopulated", truth(relation.family.is_none_or(|family| family.materialized != Some(false)))),
+        ("relreplident", text(if relation.is_table() { "d" } else { "n" })),
+        ("relispartition", truth(partition.is_some())),
+        ("relrewrite", oid(0)),
+        ("relfrozenxid", text("0")),
+        ("relminmxid", text("0")),
+        ("reloptions", relation.options.map_or(Datum::Null, |options| text(format!("{{{options}}}")))),
+        (
+            "relpartbound",
+            partition.filter(|_| relation.is_table()).map_or(Datum::Null, |partition| text(&partition.bound)),
+        ),
+    ]);
+}
+
+/// PostgreSQL's own relations.
+static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    for relation in pg::relations::all() {
+        push_relation(
+            &mut rows,
+            &Relation {
+                oid: relation.oid,
+                name: relation.name,
+                namespace: oids::namespace(relation.schema).unwrap_or(0),
+                kind: if relation.is_view { "v" } else { "r" },
+                method: if relation.is_view { 0 } else { oids::HEAP },
+                columns: relation.columns.len(),
+                ..Relation::default()
+            },
+        );
+    }
+    rows.into_rows()
+});
+
+fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
+    let (namespace, temporary) = (oids::schema_of(snapshot, &table.schema), table.schema.starts_with(TEMPORARY));
+    let partitioned = table.family.partitioned_by.is_some();
+    push_relation(
+        rows,
+        &Relation {
+            oid: oids::of(table.id),
+            name: &table.name,
+            namespace,
+            kind: match table.family.materialized {
+                Some(_) => "m",
+                None if partitioned => "p",
+                None => "r",
+            },
+            method: if partitioned { 0 } else { oids::HEAP },
+            columns: table.visible().count(),
+            has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.special_indexes.is_empty(),
+            checks: table.checks.len(),
+            has_triggers: table.is_linked() || table.checks_new_rows() || snapshot.has_triggers(table.id),
+            has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
+            row_security: table.row_security,
+            family: Some(&table.family),
+            temporary,
+            options: table.annotation(Topic::Parameters, WHOLE),
+        },
+    );
+    let identity =
+        table.annotation(Topic::ReplicaIdentity, WHOLE).map_or("d", |said| if said.len() == 1 { said } else { "i" });
+    rows.amend(&[
+        ("relreplident", text(identity)),
+        ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
+    ]);
+    let members = partition_members(snapshot, table);
+    for index in indexes::of(table) {
+        let options = pg::oids::id_of(index.oid).and_then(|id| table.annotation(Topic::Parameters, id));
+        let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
+        let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
+        let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
+        push_relation(rows, &Relation { temporary, options, ..relation });
+        rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
+    }
+}

@@ -1,0 +1,108 @@
+//! `pg_constraint`: the constraints of tables and domains.
+
+use super::{
+    PG_CATALOG, made, oids,
+    table::{SystemTable, int4, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, ForeignKeyDescriptor, TableDescriptor, annotation::Topic, dependency::partition_members,
+    error::SqlResult, foreign_key::Deferral, types::Datum,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
+    let mut push = |table: &TableDescriptor, id: u32, name: &str, (kind, deferral), index: u32, columns: Datum| {
+        let check = table.checks.iter().find(|check| oids::of(check.id) == id);
+        let above = partition_members(snapshot, table).into_iter().find(|member| member.own.oid == id);
+        let parents =
+            check.map_or(usize::from(above.is_some()), |check| snapshot.parents_with_check(table, &check.name));
+        let is_local =
+            parents == 0 || check.is_some_and(|check| table.annotation(Topic::LocalCheck, check.id).is_some());
+        rows.push(&[
+            ("oid", oid(id)),
+            ("conname", text(name)),
+            ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
+            ("contype", text(kind)),
+            ("condeferrable", truth(deferral != Deferral::Never)),
+            ("condeferred", truth(deferral == Deferral::Deferred)),
+            ("convalidated", truth(check.is_none_or(|check| !check.not_valid))),
+            ("conrelid", oid(oids::of(table.id))),
+            ("contypid", oid(0)),
+            ("conindid", oid(index)),
+            ("conparentid", oid(above.map_or(0, |member| member.above.oid))),
+            ("confrelid", oid(0)),
+            ("confupdtype", text(" ")),
+            ("confdeltype", text(" ")),
+            ("confmatchtype", text(" ")),
+            ("coninhcount", int4(parents as i32)),
+            ("conislocal", truth(is_local)),
+            ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
+            ("conkey", columns),
+        ]);
+    };
+    for table in snapshot.tables() {
+        if let Some(name) = &table.primary_key {
+            let columns = numbers(table, table.key.iter().copied());
+            let how = ("p", Deferral::Never);
+            push(table, oids::primary_constraint(table), name, how, oids::primary_index(table), columns);
+        }
+        for index in table.indexes.iter().filter(|index| index.constraint) {
+            let columns = numbers(table, index.columns.iter().map(|column| column.at));
+            let how = (if index.primary { "p" } else { "u" }, index.deferral);
+            push(table, oids::unique_constraint(index), &index.name, how, oids::of(index.id), columns);
+        }
+        for check in &table.checks {
+            let columns = numbers(table, table.read_by(&check.expr).into_iter());
+            push(table, oids::of(check.id), &check.name, ("c", Deferral::Never), 0, columns);
+        }
+    }
+    for table in snapshot.tables() {
+        for key in &table.foreign_keys {
+            push_foreign_key(&mut rows, snapshot, table, key);
+        }
+    }
+    rows.extend(made::of_types(snapshot, &rows, "pg_constraint")?);
+    Ok(rows)
+}
+
+fn push_foreign_key(
+    rows: &mut SystemTable,
+    snapshot: &CatalogSnapshot,
+    table: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+) {
+    let Some(parent) = snapshot.by_id(key.parent) else { return };
+    let above = snapshot.inherited_key(table, key);
+    rows.push(&[
+        ("oid", oid(oids::of(key.id))),
+        ("conname", text(&key.name)),
+        ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
+        ("contype", text("f")),
+        ("condeferrable", truth(key.is_deferrable())),
+        ("condeferred", truth(key.deferral == Deferral::Deferred)),
+        ("convalidated", truth(key.validated)),
+        ("conrelid", oid(oids::of(table.id))),
+        ("contypid", oid(0)),
+        ("conindid", oid(oids::index_of_key(parent, key))),
+        ("conparentid", oid(above.map_or(0, |(_, above)| oids::of(above.id)))),
+        ("confrelid", oid(oids::of(parent.id))),
+        ("confupdtype", text(key.on_update.letter())),
+        ("confdeltype", text(key.on_delete.letter())),
+        ("confmatchtype", text(if key.match_full { "f" } else { "s" })),
+        ("coninhcount", int4(above.is_some().into())),
+        ("conislocal", truth(above.is_none())),
+        ("connoinherit", truth(true)),
+        ("conkey", numbers(table, key.columns.iter().copied())),
+        (
+            "confdelsetcols",
+            if key.set_on_delete.is_empty() { Datum::Null } else { numbers(table, key.set_by(true).into_iter()) },
+        ),
+        ("confkey", numbers(parent, key.referenced.iter().copied())),
+    ]);
+}
+
+/// Column numbers as an array.
+fn numbers(table: &TableDescriptor, positions: impl Iterator<Item = usize>) -> Datum {
+    let numbers: Vec<String> = positions.map(|at| table.columns[at].id.to_string()).collect();
+    text(format!("{{{}}}", numbers.join(",")))
+}

@@ -1,0 +1,29 @@
+//! `pg_database`: databases.
+
+use super::{
+    PG_CATALOG, oids,
+    table::{SystemTable, int4, oid, text, truth},
+};
+use crate::{CatalogSnapshot, error::SqlResult};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_database");
+    for database in snapshot.databases() {
+        rows.push(&[
+            ("oid", oid(oids::database(database.id))),
+            ("datname", text(database.name)),
+            ("datdba", oid(oids::OWNER)),
+            ("encoding", int4(super::functions::UTF8_ENCODING as i32)),
+            ("datlocprovider", text("c")),
+            ("datistemplate", truth(database.is_template)),
+            ("datallowconn", truth(database.connects)),
+            ("datconnlimit", int4(snapshot.roles().database_limit(database.id))),
+            ("datfrozenxid", text("0")),
+            ("datminmxid", text("0")),
+            ("dattablespace", oid(oids::TABLESPACE)),
+            ("datcollate", text("C")),
+            ("datctype", text("C.UTF-8")),
+        ]);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,20 @@
+//! `pg_depend`: [dependencies](crate::dependency).
+
+use pg::Value;
+
+use super::{PG_CATALOG, table::SystemTable};
+use crate::{
+    Address, CatalogSnapshot,
+    dependency::{self},
+    error::SqlResult,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
+    for pg::Dependency { dependent, referenced, kind } in dependency::all(snapshot) {
+        let address = |own: Address| [Value::Oid(own.class), Value::Oid(own.oid), Value::Int4(own.column as i32)];
+        let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
+        rows.extend(vec![row.collect()]);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,21 @@
+//! `pg_description`: comments.
+
+use super::{
+    PG_CATALOG, made,
+    table::{SystemTable, int4, oid, text},
+};
+use crate::{CatalogSnapshot, error::SqlResult};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
+    for said in made::descriptions(snapshot, None)? {
+        rows.push(&[
+            ("objoid", oid(said.subject.oid)),
+            ("classoid", oid(said.subject.class)),
+            ("objsubid", int4(said.subject.column as i32)),
+            ("description", text(said.text)),
+        ]);
+    }
+    rows.extend(made::BUILTIN_DESCRIPTIONS.clone());
+    Ok(rows)
+}

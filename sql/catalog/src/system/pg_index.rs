@@ -1,0 +1,62 @@
+//! `pg_index`: what `pg_class` does not say of indexes.
+
+use pg::ShownExpression;
+
+use super::{
+    PG_CATALOG,
+    functions::FORMS,
+    indexes::{self, Index},
+    oids, opclasses,
+    table::{SystemTable, int2, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, TableDescriptor,
+    annotation::{Topic, WHOLE},
+    error::SqlResult,
+    types::Datum,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
+    for table in snapshot.tables() {
+        indexes::of(table).for_each(|index| push(&mut rows, snapshot, table, &index));
+    }
+    Ok(rows)
+}
+
+/// An int2vector or an oidvector.
+fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
+    text(Vec::from_iter(numbers.map(|number| number.to_string())).join(" "))
+}
+
+fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
+    let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
+    let shown = index.special.map(|special| super::functions::special_definition(snapshot, table, special));
+    let said = |shown: Option<&ShownExpression>| {
+        shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
+    };
+    let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.oid)));
+    rows.push(&[
+        ("indexrelid", oid(index.oid)),
+        ("indrelid", oid(oids::of(table.id))),
+        ("indnatts", int2(index.columns.len() as i16)),
+        ("indnkeyatts", int2(keys().count() as i16)),
+        ("indisunique", truth(index.unique)),
+        ("indnullsnotdistinct", truth(!index.nulls_distinct)),
+        ("indisprimary", truth(index.primary)),
+        ("indisexclusion", truth(false)),
+        ("indimmediate", truth(index.immediate)),
+        ("indisclustered", is_chosen(Topic::Cluster)),
+        ("indisvalid", truth(index.valid)),
+        ("indcheckxmin", truth(false)),
+        ("indisready", truth(true)),
+        ("indislive", truth(true)),
+        ("indisreplident", is_chosen(Topic::ReplicaIdentity)),
+        ("indkey", vector(index.columns.iter().map(|column| column.number))),
+        ("indcollation", vector(keys().map(|(pg_type, _)| oids::collation_of(pg_type)))),
+        ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
+        ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
+        ("indexprs", said(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),
+        ("indpred", said(shown.as_ref().and_then(|shown| shown.predicate.as_ref()))),
+    ]);
+}

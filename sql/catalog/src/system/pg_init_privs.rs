@@ -1,0 +1,27 @@
+//! `pg_init_privs`: what a new database grants. pg_dump leaves these privileges out.
+
+use pg::dependencies::PG_NAMESPACE;
+
+use super::{
+    PG_CATALOG, oids, privileges,
+    table::{SystemTable, int4, oid, text},
+};
+use crate::{CatalogSnapshot, error::SqlResult};
+
+pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_init_privs");
+    for (schema, privileges) in [
+        (oids::PUBLIC_NAMESPACE, privileges::OF_PUBLIC),
+        (oids::PG_CATALOG_NAMESPACE, privileges::OF_SYSTEM_SCHEMAS),
+        (oids::INFORMATION_NAMESPACE, privileges::OF_SYSTEM_SCHEMAS),
+    ] {
+        rows.push(&[
+            ("objoid", oid(schema)),
+            ("classoid", oid(PG_NAMESPACE)),
+            ("objsubid", int4(0)),
+            ("privtype", text("i")),
+            ("initprivs", text(privileges)),
+        ]);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,37 @@
+//! `pg_rewrite`: the queries of views, and the rules that change statements.
+
+use pg::ObjectKind;
+
+use super::{
+    PG_CATALOG, made, oids,
+    table::{SystemTable, oid, text, truth},
+};
+use crate::{CatalogSnapshot, Object, error::SqlResult};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
+    let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
+    for view in snapshot.objects().filter(has_query) {
+        rows.push(&[
+            ("oid", oid(oids::rule(view.id))),
+            ("rulename", text("_RETURN")),
+            ("ev_class", oid(view.rule_of.map_or_else(|| oids::view(view.id), oids::of))),
+            ("ev_type", text("1")),
+            ("ev_enabled", text("O")),
+            ("is_instead", truth(true)),
+            ("ev_qual", text("<>")),
+        ]);
+    }
+    for rule in made::rules(snapshot)? {
+        rows.push(&[
+            ("oid", oid(rule.oid)),
+            ("rulename", text(&rule.name)),
+            ("ev_class", oid(rule.relation)),
+            ("ev_type", text(rule.event.to_string())),
+            ("ev_enabled", text("O")),
+            ("is_instead", truth(rule.instead)),
+            ("ev_qual", text("<>")),
+        ]);
+    }
+    Ok(rows)
+}

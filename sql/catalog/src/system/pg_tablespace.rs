@@ -1,0 +1,15 @@
+//! `pg_tablespace`: PostgreSQL's two built-in tablespaces.
+
+use super::{
+    PG_CATALOG, oids,
+    table::{SystemTable, oid, text},
+};
+use crate::{CatalogSnapshot, error::SqlResult};
+
+pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_tablespace");
+    for (id, name) in [(oids::TABLESPACE, "pg_default"), (oids::GLOBAL_TABLESPACE, "pg_global")] {
+        rows.push(&[("oid", oid(id)), ("spcname", text(name)), ("spcowner", oid(oids::OWNER))]);
+    }
+    Ok(rows)
+}
