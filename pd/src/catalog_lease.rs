@@ -107,7 +107,7 @@ impl CatalogLeases {
         self.inherited_until = Timestamp::ZERO;
     }
 
-    /// A version is durable. Versions only grow.
+    /// A version is committed. Versions only grow.
     pub fn publish(&mut self, version: u64) {
         self.published = self.published.max(version);
     }

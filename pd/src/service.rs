@@ -108,6 +108,8 @@ struct State {
     tso: Tso,
     ids: NextIds,
     catalog: CatalogLeases,
+    /// The published catalog version that the next PD finds.
+    durable_catalog: u64,
     gateways: Gateways,
     operators: Operators,
     safe_point: SafePoint,
@@ -150,6 +152,7 @@ impl Service {
             tso: Tso::restore(bound),
             ids,
             catalog: CatalogLeases::restore(published, bound),
+            durable_catalog: published,
             gateways: Gateways::new(now.monotonic_ms),
             operators: Operators::new(settings.term),
             safe_point: SafePoint::restore(rules.gc, safe_point, now.monotonic_ms),

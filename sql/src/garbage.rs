@@ -44,11 +44,20 @@ async fn ripen(client: &kv::Client, clock: &dyn kv::Clock) {
 }
 
 impl Gateway {
+    /// Notes that something is about to be filled outside of a transaction. It is garbage unless a commit publishes it.
+    pub(crate) async fn note_garbage(&self, filled: Garbage) -> SqlResult<()> {
+        if !self.noted().contains(&filled) {
+            garbage::note(self.client(), self.id(), filled).await?;
+            self.noted().insert(filled);
+        }
+        Ok(())
+    }
+
     /// Takes back, in the background, the notes that published storage ids, and indexes of storage ids, might be garbage.
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
-        let published: Vec<Garbage> = storage.chain(indexes).collect();
+        let published: Vec<Garbage> = storage.chain(indexes).filter(|own| self.noted().remove(own)).collect();
         if published.is_empty() {
             return;
         }
@@ -76,6 +85,7 @@ impl Gateway {
         if all.is_empty() {
             return;
         }
+        all.iter().for_each(|garbage| _ = self.noted().remove(garbage));
         let GatewayConfig { client, clock, .. } = self.config().clone();
         let collect = async move {
             ripen(&client, &*clock).await;

@@ -1,6 +1,7 @@
 //! The SQL side of a node: what its sessions share.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -16,6 +17,7 @@ use catalog::{
     acl,
     changes::Changes,
     error::{SqlError, SqlResult, SqlState},
+    garbage::Garbage,
     ids::Ids,
     planted::Plant,
     role::{MONITOR, POSTGRES},
@@ -66,8 +68,9 @@ pub struct Gateway {
     catalog: OnceLock<Arc<LeasedCatalog>>,
     planner: StatementPlanner,
     seen_catalogs: SeenCatalogs,
-    row_ids: RowIds,
-    ids: Ids,
+    /// Reserves of ids: for objects, and for rows without a key.
+    ids: (Ids, RowIds),
+    noted: parking_lot::Mutex<BTreeSet<Garbage>>,
     pools: Arc<Pools>,
     statistics: Arc<Statistics>,
     counters: (Arc<Counters>, Statements),
@@ -99,8 +102,8 @@ impl Gateway {
             catalog: OnceLock::new(),
             planner: StatementPlanner::default(),
             seen_catalogs: SeenCatalogs::default(),
-            row_ids,
-            ids: Ids::default(),
+            ids: (Ids::default(), row_ids),
+            noted: Default::default(),
             pools,
             backends: Arc::default(),
             channels,
@@ -327,8 +330,12 @@ impl Gateway {
     pub(crate) fn statements(&self) -> &Statements {
         &self.counters.1
     }
+    /// What this gateway has noted as possible garbage, and has neither published nor given up.
+    pub(crate) fn noted(&self) -> parking_lot::MutexGuard<'_, BTreeSet<Garbage>> {
+        self.noted.lock()
+    }
     pub(crate) fn row_ids(&self) -> &RowIds {
-        &self.row_ids
+        &self.ids.1
     }
 
     /// The newest catalog of all databases that this gateway knows.
@@ -338,12 +345,17 @@ impl Gateway {
 
     /// The first of `count` consecutive ids for tables and other objects.
     pub(crate) async fn new_ids(&self, count: u32) -> SqlResult<u32> {
-        self.ids.take(self.client(), count, self.known_catalog().highest_id()).await
+        self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes changes of the catalog in `txn`. Returns the version to publish after the commit.
-    pub(crate) async fn write_catalog(&self, txn: &kv::Txn, changes: &Changes) -> SqlResult<u64> {
-        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes).await
+    /// Writes changes of the catalog in `txn`. Returns the version to publish after the commit, which ends a session's `locks` of tables.
+    pub(crate) async fn write_catalog(
+        &self,
+        txn: &kv::Txn,
+        changes: &Changes,
+        locks: Option<(SessionId, Vec<u32>)>,
+    ) -> SqlResult<u64> {
+        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
     }
 
     /// Has PD publish a committed catalog version and waits until every live gateway works with it, this one included. An error

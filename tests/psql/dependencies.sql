@@ -18,7 +18,7 @@ CREATE TABLE s.t (
   id serial PRIMARY KEY, m s.mood DEFAULT 'ok', ms s.mood[], d s.small, u text UNIQUE, label text DEFAULT 'x' || nextval('s.counter'),
   k int DEFAULT s.next(1) CONSTRAINT k_check CHECK (s.next(k) > 0), more int GENERATED ALWAYS AS (s.next(k)) STORED
 );
-CREATE INDEX by_next ON s.t (s.next(k)) WHERE m = 'ok';
+CREATE UNIQUE INDEX by_next ON s.t (s.next(k), u) WHERE m = 'ok';
 CREATE TABLE s.child (id int REFERENCES s.t, u text REFERENCES s.t (u));
 CREATE VIEW s.v AS SELECT id, m, nextval('s.counter') AS drawn FROM s.t WHERE k OPERATOR(s.===) 2;
 CREATE VIEW s.above AS SELECT count(*) FROM s.v;
@@ -77,7 +77,10 @@ ALTER SEQUENCE s.drawn SET SCHEMA o;
 ALTER FUNCTION s.next SET SCHEMA o;
 ALTER OPERATOR s.=== (int, int) SET SCHEMA o;
 \d s.t
-\sv s.v
+ALTER MATERIALIZED VIEW s.kept RENAME id TO number;
+SELECT pg_get_viewdef('s.v'), pg_get_viewdef('s.kept');
+ALTER MATERIALIZED VIEW s.kept SET SCHEMA o;
+REFRESH MATERIALIZED VIEW o.kept;
 SELECT attname, format_type(atttypid, NULL), col_description(attrelid, attnum) FROM pg_attribute WHERE attrelid = 's.pair'::regclass ORDER BY attnum;
 INSERT INTO s.t (u) VALUES ('c') RETURNING d, k, more;
 SELECT 0::s.small;
@@ -92,6 +95,10 @@ CREATE TABLE piece PARTITION OF whole FOR VALUES FROM (0) TO (9);
 CREATE INDEX whole_b ON whole (b);
 DROP INDEX piece_b_idx;
 DROP INDEX whole_b;
+SELECT count(*) FROM pg_indexes WHERE tablename = 'piece';
+ALTER TABLE piece ADD PRIMARY KEY (a);
+ALTER TABLE whole ADD PRIMARY KEY (a);
+ALTER TABLE whole DROP CONSTRAINT whole_pkey;
 SELECT count(*) FROM pg_indexes WHERE tablename = 'piece';
 
 -- An extension takes its members with it.

@@ -96,14 +96,16 @@ impl Service {
         Ok(Answer::Wait { otherwise: response, recheck_ms })
     }
 
+    /// Gateways hear of the version while PD writes it. The version is committed already, so an early gateway does no harm.
     async fn make_published(&self, version: u64) -> Result<(), Failure> {
         let _writer = self.writer.lock().await;
-        if self.state.lock().catalog.published() >= version {
+        if self.state.lock().durable_catalog >= version {
             return Ok(());
         }
-        self.write(vec![(keys::catalog_version(), Some(keys::encode_u64(version)))]).await?;
         self.state.lock().catalog.publish(version);
         self.changed();
+        self.write(vec![(keys::catalog_version(), Some(keys::encode_u64(version)))]).await?;
+        self.state.lock().durable_catalog = version;
         Ok(())
     }
 }

@@ -94,9 +94,7 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
 /// These are published: they are no garbage.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
-    let notes = Vec::from_iter(published.iter().map(|published| published.note()));
-    let stored = txn.get_many(&notes).await?;
-    notes.into_iter().zip(stored).filter(|(_, stored)| stored.is_some()).try_for_each(|(note, _)| txn.delete(note))?;
+    published.iter().try_for_each(|published| txn.delete(published.note()))?;
     commit(&txn).await?;
     Ok(())
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{ScanOptions, Txn};
+use kv::{Client, ScanOptions, Txn};
 use prost::Message;
 use proto::keyspace::{SQL_KEYSPACE, index_range, split_prefix};
 
@@ -125,6 +125,15 @@ impl Update {
         }
         let records = written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
         Ok(Update { version: version.max(known), records, is_whole: false })
+    }
+
+    /// The same to the next version, which is committed, in one request. `None` when that version has no entry.
+    pub(super) async fn read_next(client: &Client, known: u64) -> SqlResult<Option<Self>> {
+        let entry =
+            client.get_latest(&slot(known + 1)).await?.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()?;
+        let Some(entry) = entry.filter(|entry| entry.version == known + 1) else { return Ok(None) };
+        let records = entry.written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
+        Ok(Some(Update { version: entry.version, records, is_whole: false }))
     }
 
     async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {

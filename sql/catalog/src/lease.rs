@@ -54,6 +54,16 @@ struct Lapsed {
     end: Timestamp,
 }
 
+/// A timestamp of PD, and an instant of the gateway's clock before it. Both together tell how long a lease lasts at least.
+#[derive(Clone, Copy)]
+struct PdTime {
+    asked: kv::Instant,
+    now: Timestamp,
+}
+
+/// A renewal uses a [`PdTime`] of at most this age, which the lease loses of its length.
+const RECENT: Duration = Duration::from_millis(50);
+
 /// One version of the catalog.
 #[derive(Default)]
 struct Catalogs {
@@ -118,8 +128,7 @@ impl LeasedCatalog {
             plant,
         };
         // Version 0 is acknowledged first: the gateway is known to PD before it loads, so no change is missed.
-        let acknowledged = catalog.renew(0, Duration::ZERO).await?;
-        catalog.refresh().await?;
+        let acknowledged = catalog.renew(0, Duration::ZERO, None).await?;
         catalog.read_locks().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
         Ok(catalog)
@@ -186,10 +195,10 @@ impl LeasedCatalog {
     fn all_fences(&self) -> Vec<Arc<Fence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
-    /// Reads the table locks that stand.
+    /// Reads the table locks that stand, and then the catalog: the commit of a change has ended that change's locks.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
-        Ok(())
+        self.refresh(None).await.map(drop)
     }
     /// Whether the lease holds at this moment: what was read before the call may be shown.
     pub fn holds(&self) -> bool {
@@ -256,10 +265,13 @@ impl LeasedCatalog {
 
     /// Keeps the lease and follows the published versions, for ever.
     pub async fn keep(&self) {
+        let mut time = None;
         loop {
             let acknowledged = self.current_version();
-            let renewed = match self.renew(acknowledged, RENEW_WAIT).await {
-                Ok(published) if published > acknowledged => self.refresh().await,
+            let renewed = match self.renew(acknowledged, RENEW_WAIT, time.take()).await {
+                Ok(published) if published > acknowledged => {
+                    self.refresh(Some(published)).await.map(|read| time = Some(read))
+                }
                 other => other.map(|_| ()),
             };
             if let Err(error) = renewed {
@@ -269,10 +281,16 @@ impl LeasedCatalog {
         }
     }
 
-    /// Acknowledges a version and takes a new lease; the version that is published now.
-    async fn renew(&self, acknowledged: u64, wait: Duration) -> SqlResult<u64> {
-        let asked = self.clock.now();
-        let now = self.pd.timestamp().await?;
+    async fn time(&self) -> SqlResult<PdTime> {
+        Ok(PdTime { asked: self.clock.now(), now: self.pd.timestamp().await? })
+    }
+
+    /// Acknowledges a version and takes a new lease; the version that is published now. A recent `time` saves a request.
+    async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<u64> {
+        let PdTime { asked, now } = match time.filter(|time| self.clock.now().since(time.asked) < RECENT) {
+            Some(time) => time,
+            None => self.time().await?,
+        };
         let (published, end) = self.pd.catalog_lease(self.gateway, acknowledged, wait).await?;
         let old = **self.lease.load();
         if self.clock.now() >= old.local_end {
@@ -293,16 +311,29 @@ impl LeasedCatalog {
 
     /// Loads the newest catalog and makes it this gateway's. When it returns, no transaction of this gateway can commit that
     /// used an older form of a table.
-    async fn refresh(&self) -> SqlResult<()> {
-        let txn = self.client.begin().await?;
+    ///
+    /// Returns a time after the catalog's commit. `published` is the version that PD has told of.
+    async fn refresh(&self, published: Option<u64>) -> SqlResult<PdTime> {
         let old = self.current.load_full();
-        let update = Update::read(&txn, old.all.version).await?;
+        let next = match published == Some(old.all.version + 1) {
+            true => {
+                Some(futures::future::try_join(self.time(), Update::read_next(&self.client, old.all.version)).await?)
+            }
+            false => None,
+        };
+        let (time, update) = match next {
+            Some((time, Some(update))) => (time, update),
+            _ => {
+                let (asked, txn) = (self.clock.now(), self.client.begin().await?);
+                (PdTime { asked, now: txn.start_ts() }, Update::read(&txn, old.all.version).await?)
+            }
+        };
         let version = update.version;
         if version <= old.all.version {
-            return Ok(());
+            return Ok(time);
         }
         let mut all = update.applied_to(&old.all);
-        let changed = all.succeed(&old.all, update.touched(&old.all), txn.start_ts());
+        let changed = all.succeed(&old.all, update.touched(&old.all), time.now);
         self.current.store(Arc::new(old.next(all, &update)));
         let fences = self.all_fences();
         let changed = if self.plant.has(Planted::KeepDoomed) { Vec::new() } else { changed };
@@ -311,6 +342,6 @@ impl LeasedCatalog {
             fence.committed().await;
         }
         self.version.send_replace(version);
-        Ok(())
+        Ok(time)
     }
 }

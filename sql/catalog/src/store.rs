@@ -38,6 +38,7 @@ use crate::{
     journal::{self, Update, Written},
     object, record, role,
     sequence::{Block, Value},
+    table_locks::{self, SessionId, record::holders_key},
 };
 
 /// The system table of table descriptors.
@@ -197,17 +198,25 @@ pub(super) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
 /// Writes `changes` in `txn` and returns the version that they will have. Until `txn` ends, other changes of the catalog wait.
 ///
 /// `known` is a recent catalog of all databases. `owner` is the gateway that deletes the garbage.
+/// The commit also takes the session of `locks` out of the records of these tables' locks.
 /// 40001 when another transaction has changed the same objects, 42P07 when a name is taken.
 pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
     known: &CatalogSnapshot,
     changes: &Changes,
+    locks: Option<(SessionId, Vec<u32>)>,
 ) -> SqlResult<u64> {
-    let written = written(changes);
-    let keys =
-        [version_key(), journal::slot(known.version + 1)].into_iter().chain(written.iter().map(|row| row.key.clone()));
-    let newest = version_of(locked(txn, keys.collect()).await?.swap_remove(0))?;
+    let (written, (session, tables)) = (written(changes), locks.unwrap_or_default());
+    let records = tables.iter().map(|table| holders_key(*table));
+    let others = written.iter().map(|row| row.key.clone()).chain([journal::slot(known.version + 1)]);
+    let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
+    let newest = version_of(stored.next().flatten())?;
+    for (table, record) in tables.into_iter().zip(stored) {
+        let mut holders = table_locks::holders(record)?;
+        holders.retain(|holder| holder.session != session);
+        table_locks::put(txn, table, &holders)?;
+    }
     if newest == known.version {
         changes.check(known)?;
     } else {

@@ -28,7 +28,8 @@ impl Names {
             (ObjectKind::View, Some(oid)) => self.view_statements(oid, now)?,
             (ObjectKind::Trigger, Some(oid)) => now.trigger_statements(oid)?,
             (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
-                now.shown(Shown::Function, oid, (&[], false))?.map(|text| vec![text])
+                // A body in standard SQL is read again, and may lack its old names.
+                now.shown(Shown::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
             (ObjectKind::Type, _) => now.type_statement(id)?.map(|text| vec![text]),

@@ -549,6 +549,7 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
             index.definition = statement.to_string();
         }
     }
+    super::materialized::rename_column(pending, table, [old, &name]);
     new.columns[at].name = name;
     pending.put(Arc::new(new));
     Ok(())

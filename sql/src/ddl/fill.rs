@@ -14,7 +14,7 @@ use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
-    garbage::{self, Garbage},
+    garbage::Garbage,
     types::Datum,
 };
 use futures::future::try_join;
@@ -52,7 +52,7 @@ pub async fn load(
 ) -> SqlResult<Timestamp> {
     let client = gateway.client();
     let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
-    let (unique, mut unnoted) = (index.descriptor.unique, Some(Garbage::Index(table.storage_id, index.descriptor.id)));
+    let (unique, entries) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
     let mut reading = Reading::new(table, index, reader.scan(options));
     let mut sorted = Rows::default();
     loop {
@@ -69,9 +69,7 @@ pub async fn load(
         if next.is_empty() {
             return Ok(client.timestamp().await?);
         }
-        if let Some(entries) = unnoted.take() {
-            garbage::note(client, gateway.id(), entries).await?;
-        }
+        gateway.note_garbage(entries).await?;
         sorted = next;
     }
 }

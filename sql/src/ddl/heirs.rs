@@ -140,6 +140,9 @@ pub fn followed(
         AddConstraint { constraint, not_valid } if is_partitioned => {
             let mut constraint = constraint.clone();
             match &mut constraint {
+                TableConstraint::PrimaryKey(_) if heir.primary_key.is_some() && key_names(heir).eq(key_names(now)) => {
+                    return Ok(None);
+                }
                 TableConstraint::PrimaryKey(key) => key.name = None,
                 TableConstraint::Unique(unique) => unique.name = None,
                 TableConstraint::ForeignKey(key) => {
@@ -169,6 +172,10 @@ pub fn followed(
         }
         _ => None,
     })
+}
+
+fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
+    table.key.iter().map(|at| &table.columns[*at].name)
 }
 
 /// How a table calls the constraint that it has from the one of this name.

@@ -406,7 +406,7 @@ async fn change(
         let new = Arc::new(new);
         let expected = BTreeMap::from([(id, table.version)]);
         let changes = Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
-        let changed = match gateway.write_catalog(&txn, &changes).await {
+        let changed = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
                 txn.commit(options).await.map(|_| version).map_err(SqlError::from)

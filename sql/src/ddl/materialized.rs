@@ -13,6 +13,7 @@ use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
+    system::INFORMATION_SCHEMA,
     table_locks::Mode,
 };
 use pg::ObjectKind;
@@ -21,7 +22,7 @@ use sqlparser::ast::ObjectName;
 use super::{Pending, foreign_key, object};
 use crate::gateway::Gateway;
 
-/// How the names of their queries begin, which no statement says.
+/// How the names of their queries begin, which no statement says. They stand in `information_schema`, which is never dropped.
 const QUERY: &str = "flaredb_query_";
 
 /// A step on the way to a new or refreshed materialized view, or its end.
@@ -100,7 +101,7 @@ async fn keep(
     (table, query): (&Table, &str),
     facts: &pg::Facts,
 ) -> SqlResult<Vec<SqlError>> {
-    let (schema, name) = (&table.schema, format!("{QUERY}{}", table.id));
+    let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
     let notices = object::define(gateway, pending, &text, facts).await?;
     let made = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
@@ -108,6 +109,15 @@ async fn keep(
     let kept = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*made).clone() };
     pending.put_object(Arc::new(kept));
     Ok(notices)
+}
+
+/// The query of a materialized view follows RENAME COLUMN.
+pub fn rename_column(pending: &mut Pending, table: &Table, [old, new]: [&str; 2]) {
+    let Some(query) = pending.catalog.query_of(table.id) else { return };
+    let [schema, name, old, new] = [&query.schema, &query.name, old, new].map(quoted);
+    let mut renamed = ObjectDescriptor { version: query.version + 1, ..ObjectDescriptor::clone(query) };
+    renamed.statements.push(format!("ALTER VIEW {schema}.{name} RENAME COLUMN {old} TO {new}"));
+    pending.put_object(Arc::new(renamed));
 }
 
 /// 42P01, and 42809 for a table.

@@ -57,10 +57,7 @@ pub mod template;
 pub mod truncate;
 pub mod validate;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
@@ -93,8 +90,6 @@ pub struct Pending {
     indexed: BTreeMap<u32, Timestamp>,
     /// How often each of the storage ids that only this transaction knows has been written to.
     fills: BTreeMap<u32, u64>,
-    /// Storage ids with a note that they may be garbage.
-    pub noted: BTreeSet<u32>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
@@ -115,7 +110,6 @@ impl Pending {
             discarded_indexes: Vec::new(),
             indexed: BTreeMap::new(),
             fills: BTreeMap::new(),
-            noted: BTreeSet::new(),
             created: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),

@@ -71,7 +71,7 @@ impl Kept {
         let mut moves = Vec::new();
         for from in kept.filled_since(now) {
             let to = gateway.new_ids(1).await?;
-            garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(to)).await?;
+            gateway.note_garbage(garbage::Garbage::Storage(to)).await?;
             moves.push((from, to));
             if let Some(snapshot) = &self.snapshot
                 && let Err(error) = copy(gateway, snapshot, (from, to)).await

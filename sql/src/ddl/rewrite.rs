@@ -186,7 +186,7 @@ impl<'a> Copier<'a> {
     /// Has the new storage id deleted if this gateway dies. Must precede the first write.
     async fn note(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
-        garbage::note(self.gateway.client(), self.gateway.id(), filled).await
+        self.gateway.note_garbage(filled).await
     }
 
     /// Brings the copy of the snapshot `copied` up to date, and locks the table on the way.

@@ -376,7 +376,7 @@ impl Session {
             return Ok(if single && staging::suits(&target.table) { Sink::Undecided } else { Sink::Buffer });
         };
         Arc::make_mut(pending).fill(storage);
-        garbage::note(self.gateway.client(), self.gateway.id(), garbage::Garbage::Storage(storage)).await?;
+        self.gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
         Ok(Sink::Bulk(Box::new(BulkWriter::new(self.gateway.client().clone(), target.clone()))))
     }
 

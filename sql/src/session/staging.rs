@@ -60,7 +60,7 @@ impl Session {
         }
         let mut successor = foreign_key::next(table);
         successor.storage_id = gateway.new_ids(1).await?;
-        garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(successor.storage_id)).await?;
+        gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
         Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 

@@ -263,10 +263,7 @@ impl Session {
                 pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
             for storage_id in Vec::from_iter(written) {
                 pending.fill(storage_id);
-                if !pending.noted.contains(&storage_id) {
-                    garbage::note(gateway.client(), gateway.id(), garbage::Garbage::Storage(storage_id)).await?;
-                    pending.noted.insert(storage_id);
-                }
+                gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
             }
         }
         let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
@@ -365,15 +362,19 @@ impl Session {
         match result {
             Ok(version) => {
                 self.end(true);
-                match (version, pending) {
+                let is_published = match (version, pending) {
                     (Some(version), Some(pending)) => self.published(version, pending).await,
                     (None, Some(pending)) => {
                         self.gateway.collect(pending.discarded);
                         self.gateway.collect_indexes(pending.discarded_indexes);
+                        false
                     }
-                    (_, None) => {}
+                    (_, None) => false,
+                };
+                match is_published {
+                    true => self.transaction.tables.end_published(queues),
+                    false => self.transaction.tables.end(queues),
                 }
-                self.transaction.tables.end(queues);
                 Ok(())
             }
             Err(error) => {
@@ -386,17 +387,19 @@ impl Session {
     }
 
     async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<u64>> {
+        // ROLLBACK TO may still be giving locks back.
+        self.transaction.tables.left().await;
         // A transaction that fails before its commit still has its row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
             let changes = pending.changes.stored(self.backend.database.id);
-            let gateway = &self.gateway;
+            let (gateway, tables) = (&self.gateway, &self.transaction.tables);
             let written = async {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
-                gateway.write_catalog(txn, &changes).await
+                gateway.write_catalog(txn, &changes, Some(tables.held())).await
             };
             version = Some(written.await.inspect_err(|_| txn.rollback())?);
         }
@@ -410,9 +413,10 @@ impl Session {
         }
     }
 
-    /// The schema has changed for this session; now for everybody.
-    async fn published(&mut self, version: u64, pending: Pending) {
-        match self.gateway.publish(version).await {
+    /// The schema has changed for this session; now for everybody. `false`: not every gateway has confirmed it.
+    async fn published(&mut self, version: u64, pending: Pending) -> bool {
+        let published = self.gateway.publish(version).await;
+        match &published {
             Ok(()) => {
                 self.gateway.collect([pending.changes.garbage, pending.discarded].concat());
                 self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
@@ -427,6 +431,7 @@ impl Session {
                 .with_detail(error.message.clone()),
             ),
         }
+        published.is_ok()
     }
 
     /// Rolls back what is open.

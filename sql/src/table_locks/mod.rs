@@ -10,6 +10,9 @@
 //!                  at the end:   leave the record ─► lower the barriers ─► give the row lock up
 //! ```
 //!
+//! A change of the schema leaves the record with its own commit, and lowers the barriers when the change is published. Its session may die
+//! in between. So whoever reads a record also reads the catalog's version, and reaches that version before it goes on.
+//!
 //! The record is what counts, as with advisory locks ([`crate::advisory`]): a lost queue lets the next one come as far as the record. A gateway
 //! that starts, or whose lease ran out, reads all records before it serves. So the lock is had when every gateway that may live has
 //! acknowledged, and PD says which may: one is dead when PD's time has passed its lease, below which its commits stay, and so
@@ -41,16 +44,13 @@ mod strong;
 mod weak;
 mod writers;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
     Fence, LeasedCatalog,
     error::{SqlError, SqlResult, SqlState},
-    table_locks::{
-        Mode, Modes, SessionId, damaged,
-        record::{self, Holder},
-    },
+    table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
 use futures::future::{BoxFuture, Shared};
 use kv::{CommitOptions, Floor, Instant, OnLocked, RowLock, RowLockMode, Txn};
@@ -123,8 +123,25 @@ impl TableLocks {
         self.state.lock().held.len()
     }
 
+    /// The session, and the tables that its transaction locks.
+    pub(crate) fn held(&self) -> (SessionId, Vec<u32>) {
+        let tables = BTreeSet::from_iter(self.state.lock().held.iter().map(|(table, _)| *table));
+        (self.me, tables.into_iter().collect())
+    }
+
     fn modes(&self, table: u32) -> Modes {
         self.state.lock().modes(table)
+    }
+
+    /// Reads a table's record in a new transaction. On return the gateway works with all changes that former holders have committed.
+    async fn read(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
+        let txn = self.config.client.begin().await?;
+        let (holders, version) = table_locks::read(&txn, table).await?;
+        if version > self.catalog.current_version() {
+            self.config.pd.publish_catalog(version).await?;
+            self.catalog.reached(version).await;
+        }
+        Ok((txn, holders))
     }
 }
 
@@ -150,19 +167,9 @@ pub(crate) fn not_available(table: &str) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{table}\""))
 }
 
-/// Who locks a table, as `txn` sees it.
-async fn read(txn: &Txn, table: u32) -> SqlResult<Vec<Holder>> {
-    let Some(record) = txn.get(&record::holders_key(table)).await? else { return Ok(Vec::new()) };
-    record::decode(record).ok_or_else(damaged)
-}
-
 /// `false`: another session was there first, or the answer is lost; look again.
 async fn write(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
-    let key = record::holders_key(table);
-    match holders.is_empty() {
-        true => txn.delete(key)?,
-        false => txn.put(key, record::encode(holders))?,
-    }
+    table_locks::put(&txn, table, holders)?;
     match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => Ok(false),

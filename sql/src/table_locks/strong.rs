@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, pin::pin, sync::Arc};
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    store,
     table_locks::{
         Mode, Modes,
         record::{self, Holder, SessionId},
@@ -13,7 +12,7 @@ use catalog::{
 };
 use futures::{
     FutureExt,
-    future::{Either, join_all, join3, select},
+    future::{Either, join, join_all, join3, select},
 };
 use kv::{DetachedRows, Instant, RowLockMode, Txn};
 use proto::{
@@ -21,7 +20,7 @@ use proto::{
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
 };
 
-use super::{Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, TableLocks, read, write};
+use super::{Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, TableLocks, write};
 
 /// A lock that is being taken; given back when that ends otherwise.
 struct Taking<'a> {
@@ -71,14 +70,18 @@ impl TableLocks {
         let until = ask.until(&*self.config.clock);
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
         let mut taking = Taking { locks: self, table, taken: false };
-        match txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)).await {
+        let (queued, early) =
+            join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read(table)).await;
+        // The write of a record that has changed since then fails.
+        let early = early.ok().filter(|(_, holders)| holders.is_empty());
+        match queued {
             Ok(_) => {}
             Err(kv::Error::RowLocked { .. }) if !ask.wait => return Ok(false),
             Err(error) => return Err(error.into()),
         }
         let modes = self.modes(table).with(mode);
         let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
-        if !(self.enter(table, me, mode, (ask, until)).await?
+        if !(self.enter((table, early), me, mode, (ask, until)).await?
             && self.call_back(txn, (table, me), mode, (ask, until)).await?)
         {
             return Ok(false);
@@ -93,18 +96,20 @@ impl TableLocks {
         }
     }
 
-    /// Enters a table's record as soon as nobody who lives stands in it against `mode`.
+    /// Enters a table's record as soon as nobody who lives stands in it against `mode`. `early`: the record as it was read before.
     async fn enter(
         &self,
-        table: u32,
+        (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
         me: Holder,
         mode: Mode,
         (ask, until): (&Ask, Option<Instant>),
     ) -> SqlResult<bool> {
         let mut pause = FIRST_PAUSE;
         loop {
-            let txn = self.config.client.begin().await?;
-            let mut holders = read(&txn, table).await?;
+            let (txn, mut holders) = match early.take() {
+                Some(read) => read,
+                None => self.read(table).await?,
+            };
             let against = holders.iter().filter(|other| other.session != self.me && other.modes.exclude(mode));
             let against: Vec<Holder> = against.copied().collect();
             let dead = self.dead(&against).await?;
@@ -164,9 +169,7 @@ impl TableLocks {
         if dead.is_empty() {
             return Ok(());
         }
-        let version = store::version(&self.config.client.begin().await?).await?;
-        self.config.pd.publish_catalog(version).await?;
-        self.catalog.reached(version).await;
+        self.read(table).await?;
         for holder in dead {
             self.spread(table, Holder { modes: Modes::default(), ..holder });
         }
@@ -272,6 +275,15 @@ impl TableLocks {
         self.give_back(self.held_since(0), queues);
     }
 
+    /// The same after a change of the schema that is published. Its commit has left the records.
+    pub(crate) fn end_published(&self, queues: Option<DetachedRows>) {
+        for table in self.held_since(0) {
+            let turn = self.state.lock().next_turn();
+            self.lower(table, Holder { session: self.me, turn, modes: Modes::default() });
+        }
+        drop(queues);
+    }
+
     /// The transaction goes back to a place: later locks are given back, in the background.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         self.give_back(self.held_since(place), None);
@@ -331,13 +343,16 @@ impl TableLocks {
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }
+        self.lower(table, holder);
+    }
+
+    fn lower(&self, table: u32, holder: Holder) {
         self.catalog.barriers().set(table, holder);
         self.spread(table, holder);
     }
 
     async fn try_leave(&self, table: u32, holder: Holder) -> SqlResult<bool> {
-        let txn = self.config.client.begin().await?;
-        let mut holders = read(&txn, table).await?;
+        let (txn, mut holders) = self.read(table).await?;
         let before = holders.len();
         holders.retain(|known| known.session != self.me);
         if holders.len() == before {

@@ -12,7 +12,7 @@ use catalog::{
 use futures::future::{Either, select};
 use kv::{RowLockMode, Txn};
 
-use super::{Ask, FIRST_PAUSE, MAX_PAUSE, TableLocks, read};
+use super::{Ask, FIRST_PAUSE, MAX_PAUSE, TableLocks};
 
 /// Of so many looks at the record one asks all nodes whether who stands in it lives.
 const LOOKS_FOR_DEAD: u32 = 10;
@@ -84,11 +84,13 @@ impl TableLocks {
         if against.is_empty() {
             return Ok(());
         }
-        let record = read(&self.config.client.begin().await?, wanted.table).await?;
+        let (_, record) = self.read(wanted.table).await?;
         let stands = |holder: &Holder| record.iter().any(|known| known.session == holder.session);
         let (stand, mut gone): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(stands);
         if thorough {
             gone.extend(self.dead(&stand).await?);
+            // A session may have committed just before its death.
+            self.read(wanted.table).await?;
         }
         self.catalog.barriers().lower(wanted.table, &gone);
         Ok(())

@@ -348,7 +348,8 @@ impl Names {
             .into_iter()
             .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
         let (table, index) = special.find(|(_, index)| index.id == id)?;
-        let shown = special_definition(&self.0, table, index);
+        let mut shown = special_definition(&self.0, table, index);
+        shown.columns.extend(index.clauses().included.iter().map(|name| quoted(name)));
         Some((shown.columns, if pretty { shown.definition.pretty } else { shown.definition.plain }))
     }
 
@@ -401,8 +402,7 @@ impl Names {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
             (Some(table), _) => (key_columns(table), primary_index_definition(table)),
             (None, Some((table, index))) => {
-                let name = |column: &IndexColumn| quoted(&table.columns[column.at].name);
-                (index.columns.iter().map(name).collect(), index_definition(table, index))
+                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
             }
             (None, None) => match self.special_index(datum, pretty) {
                 Some(special) => special,

@@ -8,7 +8,8 @@ pub mod record;
 
 use std::collections::BTreeMap;
 
-use kv::{Client, ScanOptions};
+use bytes::Bytes;
+use kv::{Client, ScanOptions, Txn};
 
 use self::record::Holder;
 pub use self::{
@@ -16,7 +17,10 @@ pub use self::{
     mode::{Mode, Modes},
     record::SessionId,
 };
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::{
+    error::{SqlError, SqlResult, SqlState},
+    store,
+};
 
 /// Who locks which table.
 pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> {
@@ -32,7 +36,23 @@ pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> 
     Ok(records)
 }
 
+/// Who locks a table, and the catalog's version, as `txn` sees them.
+pub async fn read(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
+    let mut stored = txn.get_many(&[record::holders_key(table), store::version_key()]).await?.into_iter();
+    Ok((holders(stored.next().flatten())?, store::version_of(stored.next().flatten())?))
+}
+
+pub(super) fn holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {
+    stored.map_or(Some(Vec::new()), record::decode).ok_or_else(damaged)
+}
+
+/// Writes who locks a table in `txn`.
+pub fn put(txn: &Txn, table: u32, holders: &[Holder]) -> SqlResult<()> {
+    let key = record::holders_key(table);
+    Ok(if holders.is_empty() { txn.delete(key) } else { txn.put(key, record::encode(holders)) }?)
+}
+
 /// XX001 for a record that cannot be read.
-pub fn damaged() -> SqlError {
+fn damaged() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "the record of a table's lock is damaged")
 }
