@@ -85,6 +85,24 @@ SELECT attname, format_type(atttypid, NULL), col_description(attrelid, attnum) F
 INSERT INTO s.t (u) VALUES ('c') RETURNING d, k, more;
 SELECT 0::s.small;
 
+-- Stored values follow the attributes and labels of their types, at any depth.
+CREATE TYPE s.outer_pair AS (first s.pair, others s.pair[]);
+CREATE TABLE s.stored (p s.pair PRIMARY KEY, nested s.outer_pair, feelings s.feeling[]);
+INSERT INTO s.stored VALUES ((1, 'ok'), ROW((2, 'sad'), ARRAY[(3, 'ok')::s.pair, NULL]), '{{ok},{sad}}'), ((2, NULL), NULL, '{}');
+ALTER TYPE s.pair ADD ATTRIBUTE z text;
+UPDATE s.stored SET p.z = 'z' || (p).a;
+ALTER TYPE s.pair DROP ATTRIBUTE a;
+DROP VIEW s.v CASCADE;
+DROP POLICY happy ON s.t;
+ALTER TYPE s.feeling RENAME VALUE 'ok' TO 'fine';
+BEGIN;
+ALTER TYPE s.pair DROP ATTRIBUTE m;
+ROLLBACK;
+SELECT * FROM s.stored ORDER BY (p).z;
+PREPARE found (int) AS SELECT u FROM s.t WHERE id = $1;
+EXPLAIN EXECUTE found (NULL) \g /dev/null
+EXPLAIN (ANALYZE, FORMAT JSON) EXECUTE found (1) \g /dev/null
+
 -- pg_depend has the same rows.
 SELECT DISTINCT classid::regclass::text, refobjsubid, deptype FROM pg_depend
 WHERE refobjid = 's.t'::regclass AND classid <> 'pg_class'::regclass AND classid <> 'pg_trigger'::regclass AND refobjsubid IN (1, 2, 5) ORDER BY 1, 2, 3;

@@ -60,23 +60,28 @@ impl Heading {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Directory(SharedMap<(Heading, u32), ()>);
+pub(super) struct Directory(SharedMap<Heading, SharedMap<u32, ()>>);
 
 impl Directory {
     pub(super) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
         for heading in headings {
-            self.0.insert((heading, id), ());
+            let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
+            ids.insert(id, ());
+            self.0.insert(heading, ids);
         }
     }
 
     pub(super) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
         for heading in headings {
-            self.0.remove(&(heading, id));
+            let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
+            ids.remove(&id);
+            let is_empty = ids.keys().next().is_none();
+            _ = if is_empty { self.0.remove(&heading) } else { self.0.insert(heading, ids) };
         }
     }
 
     /// The ids under a heading, ascending.
     pub(super) fn under(&self, heading: Heading) -> impl Iterator<Item = u32> {
-        self.0.keys_in((heading, 0)..=(heading, u32::MAX)).map(|(_, id)| *id)
+        self.0.get(&heading).into_iter().flat_map(SharedMap::keys).copied()
     }
 }

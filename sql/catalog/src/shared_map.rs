@@ -1,6 +1,6 @@
 //! An ordered map whose copies share their entries. A copy costs O(1), a change O(log n). PURE.
 
-use std::{borrow::Borrow, ops::RangeInclusive};
+use std::borrow::Borrow;
 
 /// Entries that a change copies at most.
 const CHUNK: usize = 32;
@@ -40,9 +40,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         (&self.0).into_iter().map(|(_, value)| value)
     }
 
-    /// The keys within a range, in their order.
-    pub fn keys_in(&self, range: RangeInclusive<K>) -> impl Iterator<Item = &K> {
-        self.0.range(range).map(|(key, _)| key)
+    /// The keys, ascending. There is no method for a range: that of the crate walks all smaller keys (`findings/chunkmap_range.sh`).
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        (&self.0).into_iter().map(|(key, _)| key)
     }
 }
 
@@ -66,8 +66,7 @@ mod tests {
                         false => prop_assert_eq!(map.remove(&key), model.remove(&key)),
                     }
                 }
-                let range = first / 2..=first + 1;
-                prop_assert!(map.keys_in(range.clone()).eq(model.range(range).map(|(key, _)| key)));
+                prop_assert!(map.keys().eq(model.keys()));
                 copies.push((map, model));
             }
             for (map, model) in copies {

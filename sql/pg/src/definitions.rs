@@ -263,14 +263,12 @@ impl Names {
         columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect()
     }
 
-    /// How many attributes a composite type has had, dropped ones included; 0 for another object.
-    pub fn attributes(&self, id: u32) -> usize {
+    /// `attnum` and type of each attribute of a composite type; none for another object.
+    pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
         let room = oids::of_object(id);
-        let is_it =
-            |relation: &&rupg_catalog::Relation| relation.kind == RelKind::Composite && room.contains(&relation.oid);
-        self.catalog().relations().find(is_it).map_or(0, |relation| {
-            relation.columns.len() + relation.columns.iter().filter(|column| column.dropped).count()
-        })
+        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
+        let columns = (1..).zip(own.flat_map(|relation| &relation.columns));
+        columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
     }
 
     /// The oid here of a view, function or trigger.

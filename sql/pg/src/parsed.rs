@@ -94,11 +94,18 @@ impl Parsed {
         }
     }
 
-    /// The type, the old label and the new label of ALTER TYPE … RENAME VALUE.
-    pub fn renamed_label(&self) -> Option<(&str, &str, &str)> {
-        let Node::AlterEnumStmt(alter) = &self.node else { return None };
-        let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
-        Some((name, alter.oldVal.as_deref()?, alter.newVal.as_deref()?))
+    /// The name of the type whose attributes or label ALTER TYPE changes; with the old and the new label of RENAME VALUE.
+    pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
+        match &self.node {
+            Node::AlterEnumStmt(alter) => {
+                let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
+                Some((name.to_string(), Some([alter.oldVal.as_deref()?, alter.newVal.as_deref()?].map(str::to_owned))))
+            }
+            Node::AlterTableStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_TYPE => {
+                Some((table_name(alter.relation.as_deref()?).1, None))
+            }
+            _ => None,
+        }
     }
 
     /// What it does.

@@ -23,7 +23,8 @@ use pg::{
 };
 
 use super::{
-    Pending, alter, constraint::Alone, extension, family, foreign_key, index, object, primary_key, special_index,
+    Pending, alter, constraint::Alone, domain, extension, family, foreign_key, index, object, primary_key,
+    special_index,
 };
 use crate::gateway::Gateway;
 
@@ -154,7 +155,11 @@ pub async fn run(
     }
     let reshaped =
         steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
-    reshaped.into_iter().try_for_each(|id| object::check_stored(&pending.catalog, id))?;
+    if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
+        let column = pending.catalog.described(table.column_address(at));
+        return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
+            .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
+    }
     check_same_columns(&before, &pending.catalog, narrowed).map(|()| notices)
 }
 

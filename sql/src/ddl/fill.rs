@@ -19,7 +19,7 @@ use catalog::{
 };
 use futures::future::try_join;
 use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
-use proto::{KeyRange, Timestamp};
+use proto::KeyRange;
 
 use super::index::not_created;
 use crate::{
@@ -42,19 +42,19 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a batch.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees. They are visible at the
-/// timestamp that this returns. 23505 when a value is several rows'.
+/// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees.
+/// `false`: there are none. 23505 when a value is several rows'.
 pub async fn load(
     (gateway, reader): (&Gateway, &Txn),
     table: &Table,
     index: IndexCodec,
     backend: &Backend,
-) -> SqlResult<Timestamp> {
+) -> SqlResult<bool> {
     let client = gateway.client();
     let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
     let (unique, entries) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
     let mut reading = Reading::new(table, index, reader.scan(options));
-    let mut sorted = Rows::default();
+    let (mut sorted, mut has_entries) = (Rows::default(), false);
     loop {
         let write = async {
             if sorted.is_empty() {
@@ -67,10 +67,10 @@ pub async fn load(
         };
         let (next, ()) = try_join(reading.next(backend), write).await?;
         if next.is_empty() {
-            return Ok(client.timestamp().await?);
+            return Ok(has_entries);
         }
         gateway.note_garbage(entries).await?;
-        sorted = next;
+        (sorted, has_entries) = (next, true);
     }
 }
 

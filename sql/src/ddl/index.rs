@@ -313,7 +313,9 @@ pub async fn fill_in(
     let entries = (table.storage_id, index.id);
     let filled = alone.guard.run(async {
         alone.backend.begins_progress("CREATE INDEX", table.id, index.id);
-        let at = fill::load((gateway, &reader), &new, codec, &alone.backend).await?;
+        let has_entries = fill::load((gateway, &reader), &new, codec, &alone.backend).await?;
+        // The reader of a single statement began after the lock. An empty index is complete since then.
+        let at = if has_entries || !alone.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| at)
     });
     let at = match filled.await {

@@ -90,8 +90,8 @@ pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 
 /// The same of a statement about other objects. A trigger comes between two writers of its table.
 pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    if let Some(relabel) = super::label::Relabel::of(sql) {
-        return relabel.locks(catalog);
+    if let Some(alter) = super::stored_type::AlterStoredType::of(sql) {
+        return alter.locks(catalog);
     }
     let name = pg::parse(sql).ok().and_then(|mut all| all.pop()?.triggered_table());
     let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());

@@ -61,8 +61,6 @@ pub async fn define(
     }
     change_objects(pending, &defined, &names, (parsed.text(), facts))?;
     check_apart(&pending.catalog, &defined.changed)?;
-    let mut reshaped = defined.changed.iter().filter(|id| before.attributes(**id) != names.attributes(**id));
-    reshaped.try_for_each(|id| check_stored(&pending.catalog, *id))?;
     restate(pending, &before.users_of_renamed(&defined.changed, &names), (&before, &names))?;
     match defined.made {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
@@ -145,15 +143,6 @@ pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> 
         }
     }
     Ok(())
-}
-
-/// 0A000 for a type whose values are in rows: they keep the attributes that they were written with.
-pub(super) fn check_stored(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
-    let Some((table, at)) = super::domain::columns(catalog, id).next() else { return Ok(()) };
-    Err(SqlError::unsupported(format!(
-        "other attributes for the type of column \"{}.{}\"",
-        table.name, table.columns[at].name
-    )))
 }
 
 fn is_replacing(text: &str) -> bool {

@@ -85,10 +85,10 @@ pub struct LateLock {
 }
 
 impl LateLock {
-    async fn take(&self, table: u32) -> SqlResult<()> {
+    async fn take(&self, gateway: &Gateway, table: u32) -> SqlResult<()> {
         let wanted = (table, Mode::AccessExclusive);
         self.fence.wants(Some(wanted));
-        self.tables.take(&self.txn, &self.fence, wanted, &self.ask).await?;
+        self.tables.take((&self.txn, gateway.client().begin().await?), &self.fence, wanted, &self.ask).await?;
         Ok(())
     }
 }
@@ -160,9 +160,9 @@ impl<'a> Copier<'a> {
     pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
         let mut writer = BulkWriter::new(client.clone(), self.target.clone());
-        let (mut scan, mut noted) = (reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() }), false);
+        let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
-            if !page.rows.is_empty() && !std::mem::replace(&mut noted, true) {
+            if !page.rows.is_empty() {
                 self.note().await?;
             }
             for (key, value) in &page.rows {
@@ -197,7 +197,7 @@ impl<'a> Copier<'a> {
                 break;
             }
         }
-        lock.take(self.old.id).await?;
+        lock.take(self.gateway, self.old.id).await?;
         if !self.gateway.plant().has(Planted::SkipLastCatchUp) {
             self.catch_up(&mut copied).await?;
         }

@@ -31,8 +31,8 @@ use super::{
 use crate::{
     ddl::{
         self, Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
-        drop::Request, family, foreign_key, heirs, label::Relabel, locks, materialized, missing, object, owner, policy,
-        rewrite::LateLock, role, sequence, truncate,
+        drop::Request, family, foreign_key, heirs, locks, materialized, missing, object, owner, policy,
+        rewrite::LateLock, role, sequence, stored_type::AlterStoredType, truncate,
     },
     dml::Isolation,
     eval::{Compiler, ParamTypes, Refusal},
@@ -643,10 +643,10 @@ impl Session {
                 let request = Request::read(&pending.catalog, sql)?;
                 (tag, ddl::drop::run(&gateway, pending, request, alone).await?)
             }
-            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(relabel) = Relabel::of(sql) => {
+            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
                 let before = Arc::clone(&pending.catalog);
                 self.define(pending, sql, tag).await?;
-                return relabel.follow(place, pending, &before).await.map(|()| tag);
+                return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Sequence(statement) => return self.change_sequence(pending, statement).await,

@@ -100,10 +100,12 @@ impl Session {
         if fence.held(table).cover(mode) {
             return Ok(());
         }
-        let begun = self.begun();
-        let txn = begun.await?;
+        // One request fetches both timestamps.
+        let client = self.gateway.client().clone();
+        let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
+        let (txn, entering) = (txn?, entering?);
         fence.wants(Some((table, mode)));
-        let taken = guarded(self, tables.take(&txn, &fence, (table, mode), ask)).await;
+        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), ask)).await;
         fence.wants(None);
         fence.check()?;
         if taken? { Ok(()) } else { Err(not_available(name)) }

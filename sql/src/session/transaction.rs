@@ -403,8 +403,11 @@ impl Session {
             };
             version = Some(written.await.inspect_err(|_| txn.rollback())?);
         }
-        // Rows that were loaded in bulk have later timestamps than the transaction. Their descriptor must not be visible before them.
-        let floor = if explicit || version.is_some() { Floor::Pd } else { Floor::StartTs };
+        // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
+        let is_filled = |id: &u32| self.gateway.noted().contains(&garbage::Garbage::Storage(*id));
+        let rests_on_rows =
+            pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
+        let floor = if explicit || rests_on_rows { Floor::Pd } else { Floor::StartTs };
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {

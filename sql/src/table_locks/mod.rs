@@ -135,7 +135,10 @@ impl TableLocks {
 
     /// Reads a table's record in a new transaction. On return the gateway works with all changes that former holders have committed.
     async fn read(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
-        let txn = self.config.client.begin().await?;
+        self.read_in(self.config.client.begin().await?, table).await
+    }
+
+    async fn read_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         let (holders, version) = table_locks::read(&txn, table).await?;
         if version > self.catalog.current_version() {
             self.config.pd.publish_catalog(version).await?;

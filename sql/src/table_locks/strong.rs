@@ -47,10 +47,10 @@ struct Round {
 
 impl TableLocks {
     /// Takes a lock in a strong mode for the transaction `txn`, whose session has `fence`; `false`: not without waiting.
-    /// 40P01, 55P03 as for row locks.
+    /// `entering` is a new transaction for the table's record. 40P01, 55P03 as for row locks.
     pub(crate) async fn take(
         self: &Arc<Self>,
-        txn: &Txn,
+        (txn, entering): (&Txn, Txn),
         fence: &Fence,
         (table, mode): (u32, Mode),
         ask: &Ask,
@@ -71,7 +71,8 @@ impl TableLocks {
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
         let mut taking = Taking { locks: self, table, taken: false };
         let (queued, early) =
-            join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read(table)).await;
+            join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
+                .await;
         // The write of a record that has changed since then fails.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {

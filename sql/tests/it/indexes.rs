@@ -293,3 +293,22 @@ async fn an_older_snapshot_is_not_read_by_a_new_index() {
     }
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
 }
+
+/// A gateway may die between the commit of a change and its publication. The commit has left the table's lock.
+#[tokio::test]
+async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published() {
+    let local = local();
+    let mut session = connect(&gateway(&local).await);
+    run(&mut session, "CREATE TABLE t (k int PRIMARY KEY)").await.expect("a table");
+
+    let txn = local.client.begin().await.expect("a transaction");
+    let catalog = store::load(&txn).await.expect("the catalog");
+    let mut table = sql::catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
+    (table.columns[0].name, table.version) = ("renamed".to_owned(), table.version + 1);
+    let changes = sql::catalog::changes::Changes { put: vec![table.into()], ..Default::default() };
+    store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+    store::commit(&txn).await.expect("the change is committed");
+
+    let counted = run(&mut session, "BEGIN; LOCK t; SELECT count(renamed) FROM t").await;
+    assert_eq!(counted.expect("the column has its new name"), Some(0));
+}
