@@ -3,6 +3,7 @@
 import unittest
 
 import outcomes
+from django.contrib.postgres.operations import CreateExtension
 from django.db import DatabaseError
 from django.db.backends.signals import connection_created
 from django.test.runner import DiscoverRunner
@@ -20,6 +21,12 @@ def noting(execute, statement, parameters, many, context):
 def note_statements(connection, **_):
     if noting not in connection.execute_wrappers:
         connection.execute_wrappers.insert(0, noting)
+
+
+def spare_set_up():
+    """A migration of postgres_tests makes the extension bloom. Without that step only the tests of bloom fail, and not the whole app."""
+    create = CreateExtension.database_forwards
+    CreateExtension.database_forwards = lambda self, *rest: None if self.name == "bloom" else create(self, *rest)
 
 
 def reason(error):
@@ -81,6 +88,7 @@ class Runner(DiscoverRunner):
 
     def setup_databases(self, **options):
         connection_created.connect(note_statements)
+        spare_set_up()
         try:
             return super().setup_databases(**options)
         except (Exception, SystemExit) as error:

@@ -158,6 +158,23 @@ create extension citext;
 create extension pg_trgm;
 create table last (mail citext, name text);
 create index on last using gin (name gin_trgm_ops);
+-- New values, and literals in defaults, are read in the time zone of the session that changes the table.
+SET TimeZone = 'America/Chicago';
+CREATE TABLE zoned (n int, local timestamp, frozen timestamptz DEFAULT 'now');
+INSERT INTO zoned VALUES (1, '2000-01-01 01:01');
+ALTER TABLE zoned ADD COLUMN added timestamptz DEFAULT '2000-01-01 01:01', ADD COLUMN day date DEFAULT '2000-01-02'::date;
+ALTER TABLE zoned ALTER COLUMN local TYPE timestamptz;
+SET TimeZone = 'UTC';
+INSERT INTO zoned VALUES (1100);
+-- Django's bulk_update has one branch for each row.
+SELECT string_agg(format('WHEN n = %s THEN n + 1', i), ' ') AS branches FROM generate_series(1, 1200) i \gset
+UPDATE zoned SET n = CASE :branches END;
+SELECT n, local, added, day, min(frozen) OVER () = max(frozen) OVER () AS same FROM zoned ORDER BY 1;
+DROP TABLE zoned;
+-- The name of a primary key fits into 63 bytes.
+CREATE TABLE a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in (id int PRIMARY KEY);
+SELECT conname FROM pg_constraint WHERE conrelid = 'a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in'::regclass;
+DROP TABLE a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in;
 drop schema altered cascade;
 select count(*) from pg_extension where extname in ('citext', 'pg_trgm');
 drop owned by installer;

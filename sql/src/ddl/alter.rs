@@ -25,7 +25,7 @@ use catalog::{
     name::{RelationName, folded, quoted},
     protection::Protection,
     store,
-    types::{ColumnType, FormatSettings, PgType},
+    types::{ColumnType, PgType},
 };
 use pg::ObjectKind;
 
@@ -54,8 +54,6 @@ pub struct Altering<'a> {
     pub gateway: &'a Arc<Gateway>,
     /// Its transaction.
     pub alone: &'a Alone,
-    /// When that began, in microseconds since 1970 UTC.
-    pub now_us: i64,
 }
 
 fn notice(state: SqlState, message: String) -> Vec<SqlError> {
@@ -213,9 +211,8 @@ impl Altering<'_> {
                 if matches!(&scalar, Scalar::General(expression) if expression.is_volatile()) {
                     Some(Source::Computed(scalar))
                 } else {
-                    let settings = FormatSettings { now_us: self.now_us, ..FormatSettings::default() };
-                    let value =
-                        scalar.eval(&Env { row: &[], params: &[], now_us: self.now_us, settings: &settings })?;
+                    let settings = &self.alone.settings;
+                    let value = scalar.eval(&Env { row: &[], params: &[], now_us: settings.now_us, settings })?;
                     if !value.is_null() {
                         new.columns[at].missing = Some(alone(&new.columns[at], &value));
                     }
@@ -233,7 +230,7 @@ impl Altering<'_> {
         };
         let sources = (0..at).map(Source::Column).chain([source]).collect();
         let what = "ADD COLUMN with a default that differs from row to row,";
-        let change = Rewrite { new, sources, checks: Vec::new(), now_us: self.now_us, what };
+        let change = Rewrite { new, sources, checks: Vec::new(), what };
         rewrite(self.gateway, pending, table, change, self.alone).await
     }
 
@@ -249,7 +246,7 @@ impl Altering<'_> {
         let computed = create_table::generation(text, &pending.catalog.saying(table, text), &new.columns[at])?;
         let sources = (0..at).map(Source::Column).chain([Source::Computed(Scalar::General(Arc::new(computed)))]);
         let (sources, what) = (sources.collect(), "ADD COLUMN of a generated column");
-        let change = Rewrite { new, sources, checks: Vec::new(), now_us: self.now_us, what };
+        let change = Rewrite { new, sources, checks: Vec::new(), what };
         rewrite(self.gateway, pending, table, change, self.alone).await
     }
 
@@ -405,7 +402,7 @@ impl Altering<'_> {
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
         sources[at] = Source::Computed(Scalar::General(Arc::new(converted)));
         let checks = new.checks.iter().filter(|check| !check.not_valid).map(|check| Check::new(&new, check)).collect();
-        let change = Rewrite { new, sources, checks, now_us: self.now_us, what: "ALTER COLUMN TYPE" };
+        let change = Rewrite { new, sources, checks, what: "ALTER COLUMN TYPE" };
         rewrite(self.gateway, pending, table, change, self.alone).await
     }
 }

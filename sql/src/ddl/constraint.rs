@@ -9,6 +9,7 @@ use catalog::{
     foreign_key::Deferral,
     name::folded,
     store::{self, rows_of},
+    types::FormatSettings,
 };
 use kv::Txn;
 use sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
@@ -29,6 +30,8 @@ pub struct Alone {
     pub txn: Option<Txn>,
     /// It is serializable.
     pub serializable: bool,
+    /// The session's time zone and styles, and when the transaction began. New values of rows depend on them.
+    pub settings: FormatSettings,
     /// How long the statement waits for each lock: lock_timeout; `None`: as long as it takes.
     pub lock_timeout: Option<Duration>,
     /// What ends the statement while it reads and writes many rows.

@@ -59,8 +59,8 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         .zip(&create.columns)
         .for_each(|(id, said)| design.table.annotate(Topic::Collation, id, column::collation(said)));
     let usual = format!("{}_pkey", design.table.name);
-    if design.table.primary_key.as_ref() == Some(&usual) && pending.catalog.has_relation(&design.table.schema, &usual) {
-        // That of a table that had the name before.
+    if design.table.primary_key.as_ref() == Some(&usual) {
+        // The usual name may be too long, or that of a table that had this name before.
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }

@@ -3,15 +3,22 @@
 use std::sync::Arc;
 
 use catalog::{
-    Callable, ColumnDescriptor,
+    Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
+    expression,
+    types::{FormatSettings, PgType, text as texts},
 };
-use sqlparser::{ast::Expr, dialect::PostgreSqlDialect, parser::Parser};
+use sqlparser::{
+    ast::{DataType, Expr, Value},
+    dialect::PostgreSqlDialect,
+    parser::Parser,
+};
 
-use super::check::has_subquery;
+use super::{Pending, check::has_subquery};
 use crate::{
-    eval::{Compiler, ParamTypes, Refusal, Scalar},
+    eval::{Compiler, Env, ParamTypes, Refusal, Scalar},
     row_engine::Expression,
+    statement::type_names,
 };
 
 /// Compiles a column's DEFAULT; `callable` is its table's.
@@ -42,6 +49,42 @@ pub fn compile_expr(expr: &Expr, column: &ColumnDescriptor, callable: &Callable)
             Ok(Scalar::General(Arc::new(expression)))
         }
     }
+}
+
+/// After each statement: a new default that is a literal of a date or a timestamp gets the value that it has now, in this session.
+///
+/// So `'now'` and the time zone of later sessions change nothing, as in PostgreSQL.
+pub fn settle(before: &CatalogSnapshot, pending: &mut Pending, settings: &FormatSettings) -> SqlResult<()> {
+    for table in Vec::from_iter(pending.tables_since(before).cloned()) {
+        let mut new = TableDescriptor::clone(&table);
+        for column in &mut new.columns {
+            let mut old = before.by_id(table.id).into_iter().flat_map(|old| &old.columns);
+            let is_new = old.find(|old| old.id == column.id).is_none_or(|old| old.default != column.default);
+            let Some(text) = column.default.as_ref().filter(|text| is_new && is_time_literal(text, column)) else {
+                continue;
+            };
+            let env = Env { row: &[], params: &[], now_us: settings.now_us, settings };
+            let (value, mut shown) = (compile(text, column, &table.family.callable)?.eval(&env)?, String::new());
+            texts::format(&value, column.column_type, &FormatSettings::default(), &mut shown);
+            column.default = Some(format!("'{shown}'"));
+        }
+        if new != *table {
+            pending.put(Arc::new(new));
+        }
+    }
+    Ok(())
+}
+
+fn is_time_literal(text: &str, column: &ColumnDescriptor) -> bool {
+    let own = column.column_type.pg_type;
+    let is_own = |said: &DataType| type_names::column_type(said).is_ok_and(|said| said.pg_type == own);
+    let is_text =
+        |expr: &Expr| matches!(expr, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)));
+    matches!(own, PgType::Date | PgType::Timestamp | PgType::TimestampTz)
+        && match &expression::parsed(text) {
+            Some(Expr::Cast { expr, data_type, .. }) => is_text(expr) && is_own(data_type),
+            other => other.as_ref().is_some_and(is_text),
+        }
 }
 
 fn is_column(expr: &Expr) -> bool {

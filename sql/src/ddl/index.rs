@@ -132,7 +132,9 @@ pub fn unique_index(
     id: u32,
     taken: &[String],
 ) -> SqlResult<IndexDescriptor> {
-    let named = unique.name.or_else(|| unique.primary.then(|| format!("{}_pkey", table.name)));
+    let named = unique
+        .name
+        .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken)));
     let name = match named {
         Some(name) if catalog.has_relation(&table.schema, &name) || taken.contains(&name) => {
             return Err(store::duplicate_relation(&name));

@@ -41,7 +41,8 @@ pub async fn add_key(
         Ok(unique) => return index::add(gateway, pending, table, unique, alone).await,
         Err(key) => key,
     };
-    let constraint = key.name.unwrap_or_else(|| format!("{}_pkey", table.name));
+    let constraint =
+        key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
     // Without the hidden row id, which stands wherever it was when the table was made.
     let kept: Vec<usize> = table.visible().map(|(at, _)| at).collect();
     let place = |at: usize| kept.iter().position(|known| *known == at).unwrap_or_default();
@@ -52,7 +53,7 @@ pub async fn add_key(
     super::alter::moved_columns(pending, table, &kept);
     let sources = kept.into_iter().map(Source::Column).collect();
     let what = "ALTER TABLE ADD PRIMARY KEY";
-    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), now_us: 0, what }, alone).await
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), what }, alone).await
 }
 
 /// Keeps the rows by a hidden row id from now on.
@@ -64,5 +65,5 @@ pub async fn drop(gateway: &Arc<Gateway>, pending: &mut Pending, table: &Table, 
     (new.key, new.primary_key) = (vec![new.columns.len() - 1], None);
     sources.push(Source::RowId);
     let what = "DROP CONSTRAINT of a primary key";
-    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), now_us: 0, what }, alone).await
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), what }, alone).await
 }

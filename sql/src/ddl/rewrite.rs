@@ -70,8 +70,6 @@ pub struct Rewrite {
     pub sources: Vec<Source>,
     /// Constraints that the new rows have to keep, which the old ones may not have kept.
     pub checks: Vec<Check>,
-    /// When the transaction began, in microseconds since 1970 UTC.
-    pub now_us: i64,
     /// What is being done, for 0A000.
     pub what: &'static str,
 }
@@ -105,7 +103,7 @@ pub async fn rewrite(
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.storage_id = storage_id;
     alone.backend.begins_progress("ALTER TABLE", old.id, 0);
-    let mut copier = Copier::new((gateway, &alone.backend), old, rewrite);
+    let mut copier = Copier::new((gateway, &alone.backend), old, rewrite, alone.settings.clone());
     let copied = async {
         copier.copy(&reader).await?;
         match &alone.late_lock {
@@ -146,13 +144,13 @@ impl<'a> Copier<'a> {
         (gateway, backend): (&'a Gateway, &'a Backend),
         old: &'a TableDescriptor,
         rewrite: Rewrite,
+        settings: FormatSettings,
     ) -> Self {
-        let Rewrite { mut new, sources, checks, now_us, .. } = rewrite;
+        let Rewrite { mut new, sources, checks, .. } = rewrite;
         // Every row has all of its columns now.
         new.columns.iter_mut().for_each(|column| column.missing = None);
         let (from, target) = (TableCodec::new(old), Target::new(Arc::new(new)));
-        let (settings, drawn) =
-            (FormatSettings { now_us, ..FormatSettings::default() }, vec![Vec::new(); sources.len()]);
+        let drawn = vec![Vec::new(); sources.len()];
         Copier { gateway, backend, old, from, target, sources, checks, settings, drawn }
     }
 

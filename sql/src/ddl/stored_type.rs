@@ -131,7 +131,7 @@ impl Values {
         };
         let texts = new.expressions().filter(may_break).filter(|text| !text.contains("nextval("));
         texts.map(|text| Expression::computed(text, &new)).try_for_each(|compiled| compiled.map(drop))?;
-        Ok(Rewrite { new, sources, checks: Vec::new(), now_us: 0, what: "ALTER TYPE" })
+        Ok(Rewrite { new, sources, checks: Vec::new(), what: "ALTER TYPE" })
     }
 
     /// The new binary form of a value of any type.

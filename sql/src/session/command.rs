@@ -10,7 +10,7 @@ use catalog::{
     planted::Planted,
     system::oids,
     table_locks::Mode,
-    types::{Datum, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
 use futures::FutureExt;
 use pg::access::AccessChange;
@@ -567,6 +567,7 @@ impl Session {
             single,
             txn,
             serializable,
+            settings: FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() },
             lock_timeout: self.lock_timeout(),
             guard: self.guard(),
             backend: Arc::clone(&self.backend),
@@ -587,6 +588,7 @@ impl Session {
         })?;
         owner::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
+        ddl::default::settle(&before, &mut pending, &alone.settings)?;
         comment::settle(&before, &mut pending);
         authorize::defaults(&before, &pending)?;
         self.keep_changes(&before, pending, tag)?;
@@ -773,8 +775,8 @@ impl Session {
             }
             Err(error) => return missing::altered(&pending.catalog, (&name, &alter.operations)).unwrap_or(Err(error)),
         };
-        let (gateway, now_us) = (Arc::clone(&self.gateway), self.now_us());
-        let altering = Altering { gateway: &gateway, alone, now_us };
+        let gateway = Arc::clone(&self.gateway);
+        let altering = Altering { gateway: &gateway, alone };
         for operation in &alter.operations {
             // The one before may have changed it.
             let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(&table));

@@ -351,12 +351,17 @@ fn single_assignments(assignments: Vec<ast::Assignment>) -> Vec<ast::Assignment>
 fn check_length(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     // `casts` are those of one operand: a row of them is as deep as one of sums.
     let (mut terms, mut casts, mut comparisons, mut links, mut sets) = (0, 0, 0, 0, 0);
+    // The counts at each open CASE. Its branches stand side by side.
+    let mut cases = Vec::new();
     for token in tokens {
         match &token.token {
             Token::Comma => (terms, casts, comparisons, links) = (0, 0, 0, 0),
             Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => comparisons += 1,
             Token::DoubleColon | Token::LBracket => casts += 1,
             Token::Word(word) if word.quote_style.is_none() => match word.keyword {
+                Keyword::CASE => cases.push((terms, comparisons, links)),
+                Keyword::WHEN if let Some(counts) = cases.last() => ((terms, comparisons, links), casts) = (*counts, 0),
+                Keyword::END => _ = cases.pop(),
                 Keyword::AND | Keyword::OR => (casts, links) = (0, links + 1),
                 Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => sets += 1,
                 Keyword::IS | Keyword::COLLATE | Keyword::AT => casts += 1,

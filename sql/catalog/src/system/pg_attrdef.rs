@@ -23,8 +23,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         };
         for (place, (_, column)) in (1..).zip(table.visible()) {
             let Some(said) = said(column) else { continue };
-            // Each INSERT reads 'now' anew, so it is no constant.
-            let shown = shown.iter().find(|(known, _)| *known == place && !said.starts_with("'now'"));
+            let shown = shown.iter().find(|(known, _)| *known == place);
             let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
             let default = match (sequence, shown) {
                 (Some(sequence), _) => {
