@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use proto::{
     KeyRange, StoreId, Timestamp,
     wire::{
-        GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, RegionStatus, SafePointGrant,
-        StoreStatus,
+        CatalogLeaseResponse, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, RegionStatus,
+        SafePointGrant, StoreStatus,
     },
 };
 use raftstore::MonotonicClock;
@@ -78,10 +78,14 @@ pub trait Pd: Send + Sync + 'static {
     /// All waits for row locks on this node's store: the deadlocks whose victim waits there. Not tried for long: who waits
     /// still is reported again.
     async fn report_waits(&self, waits: Vec<Wait>) -> Result<Vec<Deadlock>, PdError>;
-    /// Acknowledges a catalog version and renews the gateway's lease: (published version, the lease's end).
+    /// Acknowledges a catalog version and renews the gateway's lease.
     /// Waits up to `wait` for a version newer than `acknowledged`.
-    async fn catalog_lease(&self, gateway: u64, acknowledged: u64, wait: Duration)
-    -> Result<(u64, Timestamp), PdError>;
+    async fn catalog_lease(
+        &self,
+        gateway: u64,
+        acknowledged: u64,
+        wait: Duration,
+    ) -> Result<CatalogLeaseResponse, PdError>;
     /// How old timestamps may be, for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
     /// Whether a gateway may hold a catalog lease. `false` is for good: by its own clock it has lost the one it had.
@@ -90,7 +94,8 @@ pub trait Pd: Send + Sync + 'static {
     /// among them commits and shows nothing of what it did under the leases it had.
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError>;
     /// Publishes a catalog version; returns when no live gateway works with an older one.
-    async fn publish_catalog(&self, version: u64) -> Result<(), PdError>;
+    /// PD may pass `entry`, the version's journal entry, on to gateways. An empty entry is not passed on.
+    async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError>;
 }
 
 /// Time, of which the simulator is the master.

@@ -112,6 +112,11 @@ impl CatalogLeases {
         self.published = self.published.max(version);
     }
 
+    /// The gateways that have acknowledged `version` or a later version.
+    pub fn working_with(&self, version: u64) -> impl Iterator<Item = u64> {
+        self.leases.iter().filter(move |(_, lease)| lease.acknowledged >= version).map(|(gateway, _)| *gateway)
+    }
+
     /// Who may still work with something older than `version` at PD's time `at`: gateways, and 0 for the
     /// leases of an older PD. Empty: settled. `at` must have been handed out, so that every later timestamp is above it.
     pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {

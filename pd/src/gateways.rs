@@ -89,6 +89,11 @@ impl Gateways {
         knows_all && !std::mem::replace(&mut self.knows_all, true)
     }
 
+    /// The store of a gateway's node.
+    pub fn store_of(&self, gateway: u64) -> Option<StoreId> {
+        self.heard.get(&gateway).map(|heard| heard.process.store)
+    }
+
     /// Whether it may believe that it holds one. "No" is for good: it has noticed, or is over.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heard = self.heard.get(&gateway);

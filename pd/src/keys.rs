@@ -6,7 +6,7 @@
 //! kind 1  id 0         the timestamp window: u64 BE, milliseconds; every timestamp handed out is below it
 //! kind 2  id 0         next id for callers of AllocIds: u64 BE
 //! kind 2  id 1         next id for stores, regions and peers: u64 BE
-//! kind 3  id 0         published catalog version: u64 BE
+//! kind 3  id 0         oldest catalog version that gets a lease: u64 BE
 //! kind 4  id store id  a store: wire::Store
 //! kind 5  id 0         what people have set: wire::PdSettings
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
@@ -42,7 +42,7 @@ pub fn window() -> Bytes {
 pub fn next_id(sequence: crate::ids::Sequence) -> Bytes {
     key(KIND_IDS, sequence as u64)
 }
-/// The published catalog version.
+/// The oldest catalog version that gets a lease.
 pub fn catalog_version() -> Bytes {
     key(KIND_CATALOG, 0)
 }

@@ -108,7 +108,9 @@ struct State {
     tso: Tso,
     ids: NextIds,
     catalog: CatalogLeases,
-    /// The published catalog version that the next PD finds.
+    /// What leads to the published catalog version, if its publisher has sent that.
+    catalog_change: Option<proto::wire::CatalogChange>,
+    /// The catalog version that the next PD finds. No gateway with an older version gets a lease.
     durable_catalog: u64,
     gateways: Gateways,
     operators: Operators,
@@ -152,6 +154,7 @@ impl Service {
             tso: Tso::restore(bound),
             ids,
             catalog: CatalogLeases::restore(published, bound),
+            catalog_change: None,
             durable_catalog: published,
             gateways: Gateways::new(now.monotonic_ms),
             operators: Operators::new(settings.term),

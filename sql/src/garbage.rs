@@ -114,7 +114,7 @@ impl Gateway {
             return Ok(());
         }
         // What one of them has changed last it may not have published.
-        self.publish(store::version(&client.begin().await?).await?).await?;
+        self.publish(store::version(&client.begin().await?).await?.into()).await?;
         ripen(client, &**clock).await;
         garbage::take_over(client, &gone).await
     }

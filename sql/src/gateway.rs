@@ -19,6 +19,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     garbage::Garbage,
     ids::Ids,
+    journal::Version,
     planted::Plant,
     role::{MONITOR, POSTGRES},
     store,
@@ -354,17 +355,17 @@ impl Gateway {
         txn: &kv::Txn,
         changes: &Changes,
         locks: Option<(SessionId, Vec<u32>)>,
-    ) -> SqlResult<u64> {
+    ) -> SqlResult<Version> {
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
     }
 
     /// Has PD publish a committed catalog version and waits until every live gateway works with it, this one included. An error
     /// says that it was not confirmed in time.
-    pub(crate) async fn publish(&self, version: u64) -> SqlResult<()> {
+    pub(crate) async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
         let deadline = clock.now() + PUBLISH_PATIENCE;
         loop {
-            match self.config.pd.publish_catalog(version).await {
+            match self.config.pd.publish_catalog(version, entry.clone()).await {
                 Ok(()) => break,
                 Err(error) if clock.now() >= deadline => return Err(error.into()),
                 Err(error) => {

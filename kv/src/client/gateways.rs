@@ -18,6 +18,17 @@ use crate::Error;
 /// A store that has not answered by then is taken for one that is down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// How long the list of stores serves table locks. A lock that misses a new store's gateway asks again after a longer pause.
+const STORES_RECENT: Duration = Duration::from_millis(150);
+
+fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
+    let answer = |(_, answer)| match answer {
+        kv_response::Body::Gateway(answer) => Ok(answer),
+        _ => Err(wrong_answer("request to gateways")),
+    };
+    answers.into_iter().map(answer).collect()
+}
+
 fn is_outlived(answer: &kv_response::Body) -> bool {
     matches!(answer, kv_response::Body::Outlive(_))
 }
@@ -25,22 +36,42 @@ fn is_outlived(answer: &kv_response::Body) -> bool {
 impl Client {
     /// Asks every store the same, at once: the answers of those that answer. One that is down is left out.
     pub(crate) async fn ask_all(&self, body: kv_request::Body) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
-        let stores = self.inner.pd.stores().await?;
-        let stores = stores.into_iter().filter_map(|StoreStatus { store, .. }| Some(StoreId(store?.id)));
+        Ok(self.ask_stores(self.store_ids().await?, body).await)
+    }
+
+    async fn store_ids(&self) -> Result<Vec<StoreId>, Error> {
+        let asked = self.inner.clock.now();
+        let stores = self.inner.pd.stores().await?.into_iter();
+        let stores = Vec::from_iter(stores.filter_map(|StoreStatus { store, .. }| Some(StoreId(store?.id))));
+        *self.inner.stores.lock() = Some((stores.clone(), asked));
+        Ok(stores)
+    }
+
+    /// Asks the gateways about a table lock. A store that has just joined may be left out, like a store that is down.
+    async fn ask_recent_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
+        let known = self.inner.stores.lock().clone();
+        let stores = match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < STORES_RECENT) {
+            Some((stores, _)) => stores,
+            None => self.store_ids().await?,
+        };
+        of_gateways(self.ask_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await)
+    }
+
+    async fn ask_stores(&self, stores: Vec<StoreId>, body: kv_request::Body) -> Vec<(StoreId, kv_response::Body)> {
         let ask = |store| {
             let header = RequestHeader { deadline_ms: PATIENCE.as_millis() as u64, ..RequestHeader::default() };
             let request = KvRequest { header: Some(header), body: Some(body.clone()) };
             async move { (store, self.inner.rpc.call(store, request).await) }
         };
         let mut answers = Vec::new();
-        for (store, reply) in join_all(stores.map(ask)).await {
+        for (store, reply) in join_all(stores.into_iter().map(ask)).await {
             match reply.map(|reply| reply.response.body) {
                 Ok(Some(answer)) => answers.push((store, answer)),
                 Ok(None) => tracing::debug!(%store, "a store refused to answer"),
                 Err(error) => tracing::debug!(%store, %error, "a store does not answer"),
             }
         }
-        Ok(answers)
+        answers
     }
 
     /// Whether nothing that earlier processes of this client's node have sent can be written any more: every store has said so. Those
@@ -73,23 +104,17 @@ impl Client {
 
     /// Has gateways call a table back for a session: the answers of those that answer.
     pub async fn call_back(&self, call_back: CallBackRequest) -> Result<Vec<GatewayResponse>, Error> {
-        self.ask_gateways(gateway_request::Body::CallBack(call_back)).await
+        self.ask_recent_gateways(gateway_request::Body::CallBack(call_back)).await
     }
 
     /// Asks all gateways: the answers of those that answer.
     pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        let answers = self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?;
-        let answer = |(_, answer)| match answer {
-            kv_response::Body::Gateway(answer) => Ok(answer),
-            _ => Err(wrong_answer("request to gateways")),
-        };
-        answers.into_iter().map(answer).collect()
+        of_gateways(self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
     }
 
     /// Tells all gateways that a session locks a table in fewer modes, or not at all.
     pub async fn hand_back(&self, hand_back: HandBackRequest) -> Result<(), Error> {
-        let request = GatewayRequest { body: Some(gateway_request::Body::HandBack(hand_back)) };
-        self.ask_all(kv_request::Body::Gateway(request)).await.map(|_| ())
+        self.ask_recent_gateways(gateway_request::Body::HandBack(hand_back)).await.map(drop)
     }
 
     /// Tells all gateways that there are notifications.

@@ -134,6 +134,8 @@ struct Inner {
     recent: Mutex<(Timestamp, Instant)>,
     /// What stores have told last.
     newest_reads: Mutex<Arc<KnownReads>>,
+    /// PD's last list of stores, and when it was asked for.
+    stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
     config: ClientConfig,
 }
 
@@ -164,8 +166,9 @@ impl Client {
     ) -> Self {
         let jitter = Jitter::new(config.seed);
         let (regions, keeper, in_use) = (RwLock::default(), Keeper::default(), Arc::default());
-        let (recent, newest_reads) = Default::default();
-        let inner = Inner { rpc, pd, clock, spawn, regions, jitter, keeper, in_use, recent, newest_reads, config };
+        let (recent, newest_reads, stores) = Default::default();
+        let inner =
+            Inner { rpc, pd, clock, spawn, regions, jitter, keeper, in_use, recent, newest_reads, stores, config };
         Client { inner: Arc::new(inner), trips: None }
     }
 

@@ -24,7 +24,10 @@ use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use proto::{
     Batch, Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, Timestamp,
-    wire::{KvRequest, OperatorStatus, RegionError, RegionStatus, SafePointGrant, StoreStatus, op::Kind},
+    wire::{
+        CatalogLeaseResponse, KvRequest, OperatorStatus, RegionError, RegionStatus, SafePointGrant, StoreStatus,
+        op::Kind,
+    },
 };
 use raftstore::{
     Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, Target,
@@ -373,7 +376,7 @@ impl Pd for LocalPd {
         gateway: u64,
         acknowledged: u64,
         wait: Duration,
-    ) -> Result<(u64, Timestamp), PdError> {
+    ) -> Result<CatalogLeaseResponse, PdError> {
         let mut published = self.published.subscribe();
         let expires = || Timestamp::new(self.now().physical_ms() + LEASE.as_millis() as u64, 0);
         self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
@@ -383,7 +386,7 @@ impl Pd for LocalPd {
         let expires = expires();
         let mut catalog = self.catalog.lock();
         catalog.gateways.insert(gateway, (acknowledged, expires));
-        Ok((catalog.published, expires))
+        Ok(CatalogLeaseResponse { published_version: catalog.published, expires_at: expires.0, change: None })
     }
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {
@@ -405,7 +408,7 @@ impl Pd for LocalPd {
         Ok(alive.map(|(gateway, _)| *gateway).collect())
     }
 
-    async fn publish_catalog(&self, version: u64) -> Result<(), PdError> {
+    async fn publish_catalog(&self, version: u64, _entry: Bytes) -> Result<(), PdError> {
         self.catalog.lock().published = version;
         self.published.send_replace(version);
         loop {

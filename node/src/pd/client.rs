@@ -492,7 +492,7 @@ impl kv::Pd for PdClient {
         gateway: u64,
         acknowledged: u64,
         wait: Duration,
-    ) -> Result<(u64, Timestamp), PdError> {
+    ) -> Result<wire::CatalogLeaseResponse, PdError> {
         let wait_ms = (wait.as_millis() as u64).min(MAX_WAIT_MS);
         let request = CatalogLeaseRequest {
             gateway_id: gateway,
@@ -503,7 +503,7 @@ impl kv::Pd for PdClient {
             outlived: self.inner.outlived.load(Ordering::Relaxed),
         };
         match self.call(Body::CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms)).await? {
-            Out::CatalogLease(lease) => Ok((lease.published_version, Timestamp(lease.expires_at))),
+            Out::CatalogLease(lease) => Ok(lease),
             _ => Err(odd_answer()),
         }
     }
@@ -531,10 +531,10 @@ impl kv::Pd for PdClient {
         }
     }
 
-    async fn publish_catalog(&self, version: u64) -> Result<(), PdError> {
+    async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError> {
         let deadline = self.inner.doors.clock.now() + PUBLISH_DEADLINE;
         loop {
-            let request = CatalogPublishRequest { version, wait_ms: PUBLISH_WAIT_MS };
+            let request = CatalogPublishRequest { version, wait_ms: PUBLISH_WAIT_MS, entry: entry.clone() };
             match self.call(Body::CatalogPublish(request), deadline).await? {
                 Out::CatalogPublish(p) if p.done => return Ok(()),
                 Out::CatalogPublish(p) if self.inner.doors.clock.now() >= deadline => {

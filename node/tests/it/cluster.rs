@@ -154,17 +154,17 @@ async fn a_catalog_version_is_published_when_live_gateways_follow() {
     let hosts = three(&Net::default()).await;
     ready(&hosts[0]).await;
     let pd = hosts[0].node.pd_client();
-    pd.publish_catalog(1).await.expect("nobody to wait for");
-    let (published, end) = pd.catalog_lease(77, 1, Duration::ZERO).await.expect("PD answers");
-    assert!(published == 1 && end > pd.timestamp().await.expect("PD answers"));
+    pd.publish_catalog(1, Bytes::new()).await.expect("nobody to wait for");
+    let lease = pd.catalog_lease(77, 1, Duration::ZERO).await.expect("PD answers");
+    assert!(lease.published_version == 1 && lease.expires_at > pd.timestamp().await.expect("PD answers").0);
     let gateway = hosts[1].node.pd_client();
     let follow = tokio::spawn(async move {
-        let (published, _) = gateway.catalog_lease(77, 1, Duration::from_secs(5)).await.expect("PD answers");
-        assert_eq!(published, 2);
+        let lease = gateway.catalog_lease(77, 1, Duration::from_secs(5)).await.expect("PD answers");
+        assert_eq!(lease.published_version, 2);
         gateway.catalog_lease(77, 2, Duration::ZERO).await.expect("PD answers")
     });
-    pd.publish_catalog(2).await.expect("the gateway follows");
-    assert_eq!(follow.await.expect("no panic").0, 2);
+    pd.publish_catalog(2, Bytes::new()).await.expect("the gateway follows");
+    assert_eq!(follow.await.expect("no panic").published_version, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -211,10 +211,10 @@ async fn a_gateway_whose_node_is_back_holds_up_no_change_of_the_schema() {
     ready(&hosts[0]).await;
     let dies = hosts.remove((pd_of(&hosts).expect("somebody is PD") + 1) % 3);
     let pd = hosts[0].node.pd_client();
-    pd.publish_catalog(1).await.expect("nobody to wait for");
+    pd.publish_catalog(1, Bytes::new()).await.expect("nobody to wait for");
     dies.node.pd_client().catalog_lease(77, 1, Duration::ZERO).await.expect("PD answers");
     let (address, disk) = (dies.address.clone(), dies.kill());
-    let change = tokio::spawn(async move { pd.publish_catalog(2).await });
+    let change = tokio::spawn(async move { pd.publish_catalog(2, Bytes::new()).await });
     let back = Host::open(&net, &address, "a,b,c", disk, 0);
     back.node.start().await.expect("starts on its disk");
     let follow = async {

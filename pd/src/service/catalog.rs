@@ -1,10 +1,15 @@
 //! Catalog leases and the wait of a DDL.
+//!
+//! PD passes the journal entry of the published version on to the gateways, which saves each gateway a read.
+//! The version's number is made durable only for a gateway that has not acknowledged it. That gateway may ask the next PD for a lease.
+
+use std::collections::BTreeSet;
 
 use proto::{
     StoreId, Timestamp,
     wire::{
-        CatalogLeaseRequest, CatalogLeaseResponse, CatalogPublishRequest, CatalogPublishResponse, GatewayAliveResponse,
-        LiveGatewaysResponse, PdResponse, pd_response,
+        CatalogChange, CatalogLeaseRequest, CatalogLeaseResponse, CatalogPublishRequest, CatalogPublishResponse,
+        GatewayAliveResponse, LiveGatewaysResponse, PdResponse, pd_response,
     },
 };
 
@@ -29,6 +34,13 @@ impl State {
         }
         knows_all || !over.is_empty()
     }
+
+    /// Whether a gateway of every store has acknowledged `version`. A later process of a store loads the catalog from the store.
+    fn is_known_everywhere(&self, version: u64) -> bool {
+        let gateways = self.catalog.working_with(version);
+        let stores = BTreeSet::from_iter(gateways.filter_map(|gateway| self.gateways.store_of(gateway)));
+        self.cluster.store_ids().all(|store| stores.contains(&store))
+    }
 }
 
 impl Service {
@@ -37,14 +49,16 @@ impl Service {
             return Err(Failure::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
         let at = self.allocate(now, 1).await?;
-        let (granted, ended) = {
+        let (granted, change, ended) = {
             let state = &mut *self.state.lock();
             let process = Process { store: StoreId(request.store_id), boot_id: request.boot_id };
             if !state.gateways.hear(request.gateway_id, process, now.monotonic_ms) {
                 return Err(Failure::Refused("a later process runs in the place of this gateway's".into()));
             }
             let granted = state.catalog.renew(request.gateway_id, request.acknowledged_version, at);
-            (granted, request.outlived && state.outlived(process, granted))
+            let is_next = state.catalog.published().checked_sub(1) == Some(request.acknowledged_version);
+            let change = state.catalog_change.clone().filter(|_| is_next);
+            (granted, change, request.outlived && state.outlived(process, granted))
         };
         let grant = granted.ok_or_else(|| {
             Failure::Refused(format!("{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"))
@@ -53,7 +67,8 @@ impl Service {
         if grant.news || ended {
             self.changed();
         }
-        let body = CatalogLeaseResponse { published_version: grant.published, expires_at: grant.expires_at.0 };
+        let change = change.map(|change| CatalogChange { at: change.at.max(at.0), ..change });
+        let body = CatalogLeaseResponse { published_version: grant.published, expires_at: grant.expires_at.0, change };
         let response = PdResponse { body: Some(pd_response::Body::CatalogLease(body)), ..PdResponse::default() };
         let news = grant.published > request.acknowledged_version;
         Ok(if news { Answer::Done(response) } else { Answer::Wait { otherwise: response, recheck_ms: None } })
@@ -80,13 +95,24 @@ impl Service {
         if version == 0 {
             return Err(Failure::Refused("catalog version 0 can't be published".into()));
         }
-        self.make_published(version).await?;
         let at = self.allocate(now, 1).await?;
-        let (waiting_for, next_end) = {
-            let state = self.state.lock();
-            (state.catalog.waiting_for(version, at), state.catalog.next_end(version, at))
+        let (is_new, waiting_for, next_end) = {
+            let mut state = self.state.lock();
+            let is_new = version > state.catalog.published();
+            if is_new {
+                state.catalog.publish(version);
+                let change = CatalogChange { entry: request.entry.clone(), at: at.0 };
+                state.catalog_change = Some(change).filter(|change| !change.entry.is_empty());
+            }
+            (is_new, state.catalog.waiting_for(version, at), state.catalog.next_end(version, at))
         };
+        if is_new {
+            self.changed();
+        }
         let done = waiting_for.is_empty();
+        if done && !self.state.lock().is_known_everywhere(version) {
+            self.make_durable(version).await?;
+        }
         let body = pd_response::Body::CatalogPublish(CatalogPublishResponse { done, waiting_for });
         let response = PdResponse { body: Some(body), ..PdResponse::default() };
         if done {
@@ -96,14 +122,11 @@ impl Service {
         Ok(Answer::Wait { otherwise: response, recheck_ms })
     }
 
-    /// Gateways hear of the version while PD writes it. The version is committed already, so an early gateway does no harm.
-    async fn make_published(&self, version: u64) -> Result<(), Failure> {
+    async fn make_durable(&self, version: u64) -> Result<(), Failure> {
         let _writer = self.writer.lock().await;
         if self.state.lock().durable_catalog >= version {
             return Ok(());
         }
-        self.state.lock().catalog.publish(version);
-        self.changed();
         self.write(vec![(keys::catalog_version(), Some(keys::encode_u64(version)))]).await?;
         self.state.lock().durable_catalog = version;
         Ok(())

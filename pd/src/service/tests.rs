@@ -185,7 +185,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
         let request = CatalogLeaseRequest { gateway_id: 7, acknowledged_version: version, ..Default::default() };
         Body::CatalogLease(request)
     };
-    let publish = |version| Body::CatalogPublish(CatalogPublishRequest { version, wait_ms: 0 });
+    let publish = |version| Body::CatalogPublish(CatalogPublishRequest { version, ..Default::default() });
     ask(&pd, now(0), publish(1)).await;
     let waits = pd.call(now(1), &PdRequest { header: None, body: Some(lease(1)) }).await;
     assert!(matches!(waits, Answer::Wait { .. }), "nothing newer yet");
@@ -212,6 +212,43 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
         assert!(at < 2 * crate::catalog_lease::LEASE_MS, "they end soon");
     }
     assert!(at > crate::catalog_lease::LEASE_MS, "gateway 7 may commit under version 2 until then");
+}
+
+/// The answer to the gateway of a store, without a wait for news.
+async fn lease_of(pd: &Service, at: Now, store: u64, version: u64) -> wire::CatalogLeaseResponse {
+    let request =
+        CatalogLeaseRequest { gateway_id: store, store_id: store, acknowledged_version: version, ..Default::default() };
+    let (Answer::Done(response) | Answer::Wait { otherwise: response, .. }) =
+        pd.call(at, &PdRequest { header: None, body: Some(Body::CatalogLease(request)) }).await;
+    let Some(pd_response::Body::CatalogLease(lease)) = response.body else { panic!("{response:?}") };
+    lease
+}
+
+#[tokio::test]
+async fn a_catalog_version_is_durable_only_when_a_gateway_has_missed_it() {
+    for (following, durable) in [(3, 0), (2, 2)] {
+        let region = Arc::new(Region1::default());
+        let pd = lead(&region, 5, now(0)).await;
+        report_all(&pd, now(0)).await;
+        for store in 1..=3 {
+            lease_of(&pd, now(0), store, 1).await;
+        }
+        let entry = Bytes::from_static(b"entry");
+        let publish = Body::CatalogPublish(CatalogPublishRequest { version: 2, wait_ms: 0, entry: entry.clone() });
+        let committed = timestamp(&pd, now(1)).await.expect("leads");
+        pd.call(now(1), &PdRequest { header: None, body: Some(publish.clone()) }).await;
+        assert_eq!(lease_of(&pd, now(2), 1, 0).await.change, None, "the entry follows version 1 only");
+        for store in 1..=following {
+            let change = lease_of(&pd, now(2), store, 1).await.change.expect("the next version");
+            assert!(change.entry == entry && change.at > committed.0);
+            lease_of(&pd, now(3), store, 2).await;
+        }
+        ask(&pd, now(crate::catalog_lease::LEASE_MS + 1), publish).await;
+
+        let next = lead(&region, 6, now(9_000)).await;
+        report_all(&next, now(9_000)).await;
+        assert_eq!(lease_of(&next, now(9_001), 3, 1).await.published_version, durable);
+    }
 }
 
 /// A leader's report of the user region: three voters, all of which follow.

@@ -1,6 +1,7 @@
 //! The journal of the catalog: the records that each of the last versions has written.
 //!
-//! A DDL transaction writes its entry beside its records. A gateway reads the entries behind the version that it knows.
+//! A DDL transaction writes its entry beside its records, and PD passes the entry on to the gateways.
+//! A gateway that is further behind reads the entries after the version that it knows.
 //! So a change costs the same in a large catalog as in a small one.
 //!
 //! The journal is a ring, and only a shortcut. When an entry is missing, the gateway reads all records.
@@ -9,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{Client, ScanOptions, Txn};
+use kv::{ScanOptions, Txn};
 use prost::Message;
 use proto::keyspace::{SQL_KEYSPACE, index_range, split_prefix};
 
@@ -81,8 +82,23 @@ pub(super) fn slot(version: u64) -> Bytes {
     id_key(JOURNAL, (version % SLOTS) as u32)
 }
 
+/// A version of the catalog that is to be published.
+#[derive(Clone, Debug)]
+pub struct Version {
+    /// The value of the version counter.
+    pub number: u64,
+    /// The encoded entry. Empty when the change is too large, or another transaction has made the version.
+    pub entry: Bytes,
+}
+
+impl From<u64> for Version {
+    fn from(number: u64) -> Self {
+        Version { number, entry: Bytes::new() }
+    }
+}
+
 /// Writes the records of a version, and its entry.
-pub(super) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult<()> {
+pub(super) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult<Version> {
     for Written { key, value } in written.iter().cloned() {
         match value {
             Some(value) => txn.put(key, value)?,
@@ -90,10 +106,12 @@ pub(super) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult
         }
     }
     let entry = Entry { version, written };
-    if entry.encoded_len() <= MAX_ENTRY_BYTES {
-        txn.put(slot(version), record::versioned(&entry))?;
+    if entry.encoded_len() > MAX_ENTRY_BYTES {
+        return Ok(version.into());
     }
-    Ok(())
+    let entry = record::versioned(&entry);
+    txn.put(slot(version), entry.clone())?;
+    Ok(Version { number: version, entry })
 }
 
 /// What leads from one version of the catalog to a later version.
@@ -127,13 +145,11 @@ impl Update {
         Ok(Update { version: version.max(known), records, is_whole: false })
     }
 
-    /// The same to the next version, which is committed, in one request. `None` when that version has no entry.
-    pub(super) async fn read_next(client: &Client, known: u64) -> SqlResult<Option<Self>> {
-        let entry =
-            client.get_latest(&slot(known + 1)).await?.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()?;
-        let Some(entry) = entry.filter(|entry| entry.version == known + 1) else { return Ok(None) };
+    /// From the version before an entry to the entry's version.
+    pub(super) fn of_entry(entry: &[u8]) -> SqlResult<Self> {
+        let entry = record::record_of::<Entry>(entry)?;
         let records = entry.written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
-        Ok(Some(Update { version: entry.version, records, is_whole: false }))
+        Ok(Update { version: entry.version, records, is_whole: false })
     }
 
     async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {

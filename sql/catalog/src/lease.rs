@@ -15,7 +15,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use kv::{Client, Clock, CommitBound, Instant, Pd};
 use parking_lot::Mutex;
-use proto::{Timestamp, wire::TableUse};
+use proto::{
+    Timestamp,
+    wire::{CatalogLeaseResponse, TableUse},
+};
 use tokio::sync::watch;
 
 use crate::{
@@ -128,7 +131,7 @@ impl LeasedCatalog {
             plant,
         };
         // Version 0 is acknowledged first: the gateway is known to PD before it loads, so no change is missed.
-        let acknowledged = catalog.renew(0, Duration::ZERO, None).await?;
+        let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.read_locks().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
         Ok(catalog)
@@ -198,7 +201,7 @@ impl LeasedCatalog {
     /// Reads the table locks that stand, and then the catalog: the commit of a change has ended that change's locks.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
-        self.refresh(None).await.map(drop)
+        self.refresh().await.map(drop)
     }
     /// Whether the lease holds at this moment: what was read before the call may be shown.
     pub fn holds(&self) -> bool {
@@ -267,17 +270,28 @@ impl LeasedCatalog {
     pub async fn keep(&self) {
         let mut time = None;
         loop {
-            let acknowledged = self.current_version();
-            let renewed = match self.renew(acknowledged, RENEW_WAIT, time.take()).await {
-                Ok(published) if published > acknowledged => {
-                    self.refresh(Some(published)).await.map(|read| time = Some(read))
+            match self.follow(time.take()).await {
+                Ok(recent) => time = recent,
+                Err(error) => {
+                    tracing::debug!(gateway = self.gateway, %error, "the catalog lease was not renewed");
+                    self.clock.sleep(RETRY_PAUSE).await;
                 }
-                other => other.map(|_| ()),
-            };
-            if let Err(error) = renewed {
-                tracing::debug!(gateway = self.gateway, %error, "the catalog lease was not renewed");
-                self.clock.sleep(RETRY_PAUSE).await;
             }
+        }
+    }
+
+    /// Renews the lease, and takes up a version that was published meanwhile. Returns the time that came with this version.
+    async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
+        let (acknowledged, asked) = (self.current_version(), self.clock.now());
+        let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
+        match lease.change {
+            Some(change) => {
+                let time = PdTime { asked, now: Timestamp(change.at) };
+                self.advance(&Update::of_entry(&change.entry)?, time.now).await;
+                Ok(Some(time))
+            }
+            None if lease.published_version > acknowledged => self.refresh().await.map(Some),
+            None => Ok(None),
         }
     }
 
@@ -285,14 +299,14 @@ impl LeasedCatalog {
         Ok(PdTime { asked: self.clock.now(), now: self.pd.timestamp().await? })
     }
 
-    /// Acknowledges a version and takes a new lease; the version that is published now. A recent `time` saves a request.
-    async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<u64> {
+    /// Acknowledges a version and takes a new lease. A recent `time` saves a request.
+    async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
         let PdTime { asked, now } = match time.filter(|time| self.clock.now().since(time.asked) < RECENT) {
             Some(time) => time,
             None => self.time().await?,
         };
-        let (published, end) = self.pd.catalog_lease(self.gateway, acknowledged, wait).await?;
-        let old = **self.lease.load();
+        let granted = self.pd.catalog_lease(self.gateway, acknowledged, wait).await?;
+        let (old, end) = (**self.lease.load(), Timestamp(granted.expires_at));
         if self.clock.now() >= old.local_end {
             self.note_lapse(old);
             if old.end != Timestamp::ZERO {
@@ -306,42 +320,31 @@ impl LeasedCatalog {
             local_end: asked + (length - length / DRIFT_DIVISOR),
             renewed: self.clock.now(),
         }));
-        Ok(published)
+        Ok(granted)
     }
 
-    /// Loads the newest catalog and makes it this gateway's. When it returns, no transaction of this gateway can commit that
-    /// used an older form of a table.
-    ///
-    /// Returns a time after the catalog's commit. `published` is the version that PD has told of.
-    async fn refresh(&self, published: Option<u64>) -> SqlResult<PdTime> {
+    /// Reads the newest catalog and makes it this gateway's. Returns a time after the catalog's commit.
+    async fn refresh(&self) -> SqlResult<PdTime> {
+        let (asked, txn) = (self.clock.now(), self.client.begin().await?);
+        self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
+        Ok(PdTime { asked, now: txn.start_ts() })
+    }
+
+    /// Takes up an update that was committed before `at`. On return, no transaction of this gateway can commit that used an older form of a table.
+    async fn advance(&self, update: &Update, at: Timestamp) {
         let old = self.current.load_full();
-        let next = match published == Some(old.all.version + 1) {
-            true => {
-                Some(futures::future::try_join(self.time(), Update::read_next(&self.client, old.all.version)).await?)
-            }
-            false => None,
-        };
-        let (time, update) = match next {
-            Some((time, Some(update))) => (time, update),
-            _ => {
-                let (asked, txn) = (self.clock.now(), self.client.begin().await?);
-                (PdTime { asked, now: txn.start_ts() }, Update::read(&txn, old.all.version).await?)
-            }
-        };
-        let version = update.version;
-        if version <= old.all.version {
-            return Ok(time);
+        if update.version <= old.all.version {
+            return;
         }
         let mut all = update.applied_to(&old.all);
-        let changed = all.succeed(&old.all, update.touched(&old.all), time.now);
-        self.current.store(Arc::new(old.next(all, &update)));
+        let changed = all.succeed(&old.all, update.touched(&old.all), at);
+        self.current.store(Arc::new(old.next(all, update)));
         let fences = self.all_fences();
         let changed = if self.plant.has(Planted::KeepDoomed) { Vec::new() } else { changed };
         let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();
         for fence in committing {
             fence.committed().await;
         }
-        self.version.send_replace(version);
-        Ok(time)
+        self.version.send_replace(update.version);
     }
 }

@@ -35,7 +35,7 @@ use crate::{
     changes::Changes,
     error::{SqlError, SqlResult, SqlState},
     garbage,
-    journal::{self, Update, Written},
+    journal::{self, Update, Version, Written},
     object, record, role,
     sequence::{Block, Value},
     table_locks::{self, SessionId, record::holders_key},
@@ -206,7 +206,7 @@ pub async fn write(
     known: &CatalogSnapshot,
     changes: &Changes,
     locks: Option<(SessionId, Vec<u32>)>,
-) -> SqlResult<u64> {
+) -> SqlResult<Version> {
     let (written, (session, tables)) = (written(changes), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
     let others = written.iter().map(|row| row.key.clone()).chain([journal::slot(known.version + 1)]);
@@ -228,10 +228,10 @@ pub async fn write(
         locked(txn, vec![journal::slot(newest + 1)]).await?;
     }
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
-    journal::write(txn, newest + 1, written)?;
+    let version = journal::write(txn, newest + 1, written)?;
     changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
     garbage::put(txn, owner, changes)?;
-    Ok(newest + 1)
+    Ok(version)
 }
 
 /// The rows of the system tables that `changes` write.

@@ -60,7 +60,7 @@ impl Gateway {
     pub async fn begin_restore(&self, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
         let txn = self.client().begin().await?;
         match stage(&txn, backup).await? {
-            Stage::Finished => return self.publish(store::version(&txn).await?).await.map(|()| false),
+            Stage::Finished => return self.publish(store::version(&txn).await?.into()).await.map(|()| false),
             Stage::Loading => {}
             Stage::NotBegun if !is_new(&txn).await? => {
                 return Err(refused(
@@ -107,7 +107,7 @@ impl Gateway {
         let mut version = store::version(&txn).await?;
         match stage(&txn, backup).await? {
             Stage::NotBegun => return Err(refused("no restore of this backup is under way")),
-            Stage::Finished => return self.publish(version).await,
+            Stage::Finished => return self.publish(version.into()).await,
             Stage::Loading => {}
         }
         catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
@@ -124,6 +124,6 @@ impl Gateway {
         set_counter(&txn, CATALOG_VERSION, version)?;
         set_counter(&txn, RESTORED, backup.0)?;
         txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
-        self.publish(version).await
+        self.publish(version.into()).await
     }
 }

@@ -23,6 +23,7 @@ use catalog::{
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
+    journal::Version,
     name::{RelationName, folded},
     store,
 };
@@ -397,7 +398,7 @@ async fn change(
     id: u32,
     expected: Option<u64>,
     change: impl Fn(&mut TableDescriptor),
-) -> SqlResult<(Table, u64)> {
+) -> SqlResult<(Table, Version)> {
     for _ in 0..CHANGE_ATTEMPTS {
         let txn = gateway.client().begin().await?;
         let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Fence,
     error::{Severity, SqlError, SqlResult, SqlState},
-    garbage, learned,
+    garbage,
+    journal::Version,
+    learned,
     planted::Planted,
     store,
     system::oids,
@@ -386,7 +388,7 @@ impl Session {
         }
     }
 
-    async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<u64>> {
+    async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<Version>> {
         // ROLLBACK TO may still be giving locks back.
         self.transaction.tables.left().await;
         // A transaction that fails before its commit still has its row locks.
@@ -417,7 +419,7 @@ impl Session {
     }
 
     /// The schema has changed for this session; now for everybody. `false`: not every gateway has confirmed it.
-    async fn published(&mut self, version: u64, pending: Pending) -> bool {
+    async fn published(&mut self, version: Version, pending: Pending) -> bool {
         let published = self.gateway.publish(version).await;
         match &published {
             Ok(()) => {

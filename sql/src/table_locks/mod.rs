@@ -141,7 +141,7 @@ impl TableLocks {
     async fn read_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         let (holders, version) = table_locks::read(&txn, table).await?;
         if version > self.catalog.current_version() {
-            self.config.pd.publish_catalog(version).await?;
+            self.config.pd.publish_catalog(version, Bytes::new()).await?;
             self.catalog.reached(version).await;
         }
         Ok((txn, holders))
