@@ -123,6 +123,9 @@ impl Gateway {
 /// Looks for garbage of gateways that are gone, as long as this one is there.
 pub(crate) async fn sweep(gateway: Weak<Gateway>) {
     while let Some(this) = gateway.upgrade() {
+        if let Err(error) = this.drop_orphans().await {
+            tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
+        }
         let clock = Arc::clone(&this.config().clock);
         drop(this);
         clock.sleep(SWEEP_PAUSE).await;

@@ -172,13 +172,7 @@ impl Gateway {
 
     /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
     pub async fn administer(self: &Arc<Self>, statement: &str) -> SqlResult<()> {
-        let catalog = self.catalog.get().ok_or_else(starting_up)?;
-        let database = catalog.current().database(POSTGRES)?;
-        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
-        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        let startup = Startup { user: POSTGRES.into(), database: POSTGRES.into(), parameters, ..Startup::default() };
-        let mut session =
-            Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))?;
+        let mut session = self.administrator(POSTGRES)?;
         let done = async {
             session.simple(statement).await?;
             while session.next().await?.is_some() {}
@@ -188,6 +182,16 @@ impl Gateway {
         .await;
         session.close().await;
         done
+    }
+
+    /// A session of `postgres` in a database.
+    pub(crate) fn administrator(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+        let catalog = self.catalog.get().ok_or_else(starting_up)?;
+        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
+        let database = catalog.current().database(database)?;
+        Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
     }
 
     /// What a client has to show. 28000 when the login rules refuse the client, 57P03 when this node does not know the current roles.
@@ -342,6 +346,11 @@ impl Gateway {
     /// The newest catalog of all databases that this gateway knows.
     pub(crate) fn known_catalog(&self) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
+    }
+
+    /// The same of one database.
+    pub(crate) fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
 
     /// The first of `count` consecutive ids for tables and other objects.

@@ -25,6 +25,8 @@ pub enum Topic {
     LocalColumn = 7,
     /// The same of an inherited check.
     LocalCheck = 8,
+    /// Of the table: UNLOGGED. Its rows are replicated and durable all the same. The text is empty.
+    Unlogged = 9,
 }
 
 /// The part that means the table itself. Any other part is the id of a column, an index or a check. Ids are never used again.

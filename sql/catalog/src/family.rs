@@ -10,7 +10,12 @@
 
 use prost::Message;
 
-use crate::{annotation::Annotations, callable::Callable};
+use crate::{
+    TableDescriptor,
+    annotation::Annotations,
+    callable::Callable,
+    error::{SqlError, SqlResult, SqlState},
+};
 
 /// How a table stands to the rest of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +72,24 @@ impl Family {
     /// Its rows are not only those that are kept under its own storage id.
     pub fn has_others_rows(&self) -> bool {
         self.partitioned_by.is_some() || !self.children.is_empty()
+    }
+}
+
+impl TableDescriptor {
+    /// 42809 for a materialized view.
+    pub fn check_changeable(&self) -> SqlResult<()> {
+        let message = || format!("cannot change materialized view \"{}\"", self.name);
+        self.family.materialized.map_or(Ok(()), |_| Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message())))
+    }
+
+    /// 55000 for a materialized view without rows.
+    pub fn check_populated(&self) -> SqlResult<()> {
+        if self.family.materialized != Some(false) {
+            return Ok(());
+        }
+        let message = format!("materialized view \"{}\" has not been populated", self.name);
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
     }
 }
 

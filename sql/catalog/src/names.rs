@@ -33,7 +33,7 @@ use crate::{
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
     match word.strip_prefix("to_").unwrap_or(word) {
         "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
-        "regproc" | "regprocedure" | "typsend" | "typoutput" | "aggtransfn" | "aggfinalfn" => {
+        "regproc" | "regprocedure" | "typsend" | "typoutput" | "aggtransfn" | "aggfinalfn" | "oprcode" => {
             Some(ObjectKind::Function)
         }
         "regoper" | "regoperator" => Some(ObjectKind::Operator),
@@ -390,6 +390,9 @@ impl<'a> Wanted<'a> {
                 view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
             making.names.add_view(schema, name, &columns)?;
         }
+        // Each object starts a new run of tables, which costs a copy of the catalog. So the types of columns come first.
+        let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
+        self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
         Ok(making.names)
@@ -516,7 +519,14 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
 /// A column of which nothing but its values is known.
 pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
     let ColumnType { pg_type, type_mod } = column.column_type;
-    NewColumn { name: column.name.clone(), oid: pg_type.oid(), type_mod, default: None, always: false, generated: None }
+    NewColumn {
+        name: column.name.clone(),
+        oid: pg_type.oid(),
+        type_mod,
+        default: None,
+        identity: None,
+        generated: None,
+    }
 }
 
 /// A table, which is there, is a partition of one of these or inherits from them.
@@ -544,7 +554,7 @@ pub fn add(names: &mut Names, table: &TableDescriptor, snapshot: &CatalogSnapsho
             oid: column.column_type.pg_type.oid(),
             type_mod: column.column_type.type_mod,
             default: next.or_else(|| column.default.clone()),
-            always: column.identity == Some(Identity::Always),
+            identity: column.identity.map(|identity| identity == Identity::Always),
             generated: column.generated.clone(),
         }
     };

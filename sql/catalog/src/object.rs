@@ -91,6 +91,8 @@ impl ObjectDescriptor {
     /// It is a part of the table: its trigger, its rule, what is said of it.
     pub fn goes_with(&self, table: u32) -> bool {
         match self.kind {
+            // The tables of a trigger also have the partitions that it fires for.
+            ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
             _ => false,

@@ -158,6 +158,8 @@ pub struct Roles {
     pub login_rules: Option<String>,
     /// Sessions at most on each node, by database id.
     pub database_limits: BTreeMap<u32, i32>,
+    /// COMMENT ON DATABASE, by database id.
+    pub database_comments: BTreeMap<u32, String>,
 }
 
 impl Default for Roles {
@@ -185,6 +187,7 @@ impl Default for Roles {
             defaults: Vec::new(),
             login_rules: None,
             database_limits: BTreeMap::new(),
+            database_comments: BTreeMap::new(),
         }
     }
 }
@@ -299,6 +302,8 @@ struct RolesRecord {
     login_rules: Option<String>,
     #[prost(btree_map = "uint32, sint32", tag = "8")]
     database_limits: BTreeMap<u32, i32>,
+    #[prost(btree_map = "uint32, string", tag = "9")]
+    database_comments: BTreeMap<u32, String>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -309,15 +314,44 @@ impl fmt::Debug for RolesRecord {
 
 /// All roles as bytes.
 pub fn encode(roles: &Roles) -> Bytes {
-    let Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } = roles.clone();
-    versioned(&RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
+    let Roles {
+        version,
+        secret,
+        last_oid,
+        all,
+        memberships,
+        defaults,
+        login_rules,
+        database_limits,
+        database_comments,
+    } = roles.clone();
+    versioned(&RolesRecord {
+        version,
+        secret,
+        last_oid,
+        all,
+        memberships,
+        defaults,
+        login_rules,
+        database_limits,
+        database_comments,
+    })
 }
 
 /// The reverse; XX001 for bytes that are no roles of this version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
-    let RolesRecord { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits } =
-        record_of(bytes)?;
-    Ok(Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits })
+    let RolesRecord {
+        version,
+        secret,
+        last_oid,
+        all,
+        memberships,
+        defaults,
+        login_rules,
+        database_limits,
+        database_comments,
+    } = record_of(bytes)?;
+    Ok(Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits, database_comments })
 }
 
 #[cfg(test)]

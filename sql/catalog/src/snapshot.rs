@@ -412,8 +412,7 @@ impl CatalogSnapshot {
     }
     /// Changes of a table's rows have triggers: its own, or those of the table that it is a partition of.
     pub fn has_triggers(&self, table: u32) -> bool {
-        let fires =
-            |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.tables.contains(&id));
+        let fires = |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.goes_with(id));
         std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
     }
     /// Rules change statements that write its rows.

@@ -61,6 +61,8 @@ pub enum Hint {
     Cluster(Option<String>),
     /// `relreplident`, and the index of USING INDEX.
     ReplicaIdentity(char, Option<String>),
+    /// SET UNLOGGED, or SET LOGGED with `false`.
+    Unlogged(bool),
     /// Any other hint, with its column.
     Other(Option<String>),
 }
@@ -267,15 +269,8 @@ fn hint(command: &AlterTableCmd) -> Option<Hint> {
         (T::AT_ReplicaIdentity, Some(Node::ReplicaIdentityStmt(said))) => {
             Hint::ReplicaIdentity(said.identity_type.into(), said.name.as_deref().map(str::to_owned))
         }
-        (
-            T::AT_SetCompression
-            | T::AT_SetOptions
-            | T::AT_ResetOptions
-            | T::AT_DropOids
-            | T::AT_SetLogged
-            | T::AT_SetUnLogged,
-            _,
-        ) => Hint::Other(name),
+        (T::AT_SetLogged | T::AT_SetUnLogged, _) => Hint::Unlogged(command.subtype == T::AT_SetUnLogged),
+        (T::AT_SetCompression | T::AT_SetOptions | T::AT_ResetOptions | T::AT_DropOids, _) => Hint::Other(name),
         (T::AT_SetTableSpace | T::AT_SetAccessMethod, _) if matches!(name.as_deref(), Some("pg_default" | "heap")) => {
             Hint::Other(None)
         }

@@ -2,9 +2,11 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use rupg_analyze::{Expr, ExprKind, MatchKind, MergeClause, Params, Query};
+use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, MatchKind, MergeClause, Params, Query};
 use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
+use rupg_types::{Value, oid};
 
 use crate::{
     Facts, Names,
@@ -126,7 +128,7 @@ impl Statement {
         let query = analyse(&here).map_err(fifteen::worded)?;
         // Queries of system views are of that later version.
         let is_said = |oid: u32| {
-            let name = rupg_pgcatalog::builtin::proc_by_oid(oid).map_or("", |row| row.name);
+            let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
         };
         if let Some(function) = query.funcs.iter().find(|oid| fifteen::later_function(**oid) && is_said(**oid)) {
@@ -185,6 +187,7 @@ impl Statement {
             Some(write) if write.returning.iter().any(|returning| tree::reads_system_column(returning, tree::XMIN)) => {
                 Err(not_yet("the system column xmin"))
             }
+            _ if reads_cursor(query) => Err(not_yet("WHERE CURRENT OF")),
             _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
             _ => nested_aggregate(query).map_or(Ok(()), Err),
         }
@@ -195,14 +198,14 @@ impl Statement {
 fn check_elements(query: &mut Query, names: &Names) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
-        Some((element.oid, element.domain.as_ref()?.base))
+        element.domain.as_ref().map(|domain| (element.oid, (domain.base, domain.typmod)))
     };
     query.each_expr_mut(0, &mut |expr, _| {
         expr.each_mut(0, &mut |expr, _| {
             if let ExprKind::Relabel(arg, form) = &expr.kind
                 && let Some((domain, base)) = domain_of(expr.ty).filter(|_| arg.ty != expr.ty)
             {
-                let checked = ExprKind::CoerceToDomain(Box::new(Expr::new(ExprKind::CaseTest, base)), *form);
+                let checked = ExprKind::CoerceToDomain(Box::new(fitted_element(base, *form)), *form);
                 expr.kind = ExprKind::ArrayCoerce {
                     arg: arg.clone(),
                     element: Box::new(Expr::new(checked, domain)),
@@ -212,6 +215,23 @@ fn check_elements(query: &mut Query, names: &Names) {
             false
         });
     });
+}
+
+fn reads_cursor(query: &Query) -> bool {
+    let is_it = |expr: &Expr, _| matches!(expr.kind, ExprKind::CurrentOf(_)).then_some(());
+    query.filter.iter().any(|filter| filter.find(0, &mut |expr, depth| is_it(expr, depth)).is_some())
+}
+
+/// An element for a domain over `base` with this modifier, such as `varchar(4)`.
+fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
+    let element = Expr::new(ExprKind::CaseTest, base);
+    let fits = builtin::cast(base, base).filter(|_| type_mod >= 0).and_then(|cast| builtin::proc_by_oid(cast.func));
+    let Some(fits) = fits else { return element };
+    let constant = |value, oid| Expr::new(ExprKind::Const(value), oid);
+    let (type_mod, is_explicit) = (Value::Int4(type_mod), Value::Bool(form == CastForm::Explicit));
+    let mut args = vec![element, constant(type_mod, oid::INT4), constant(is_explicit, oid::BOOL)];
+    args.truncate(fits.argtypes.len());
+    Expr::new(ExprKind::Func(Func { oid: fits.oid, args, form: FuncForm::Call, variadic: false, retset: false }), base)
 }
 
 fn by_source(clause: &MergeClause) -> bool {

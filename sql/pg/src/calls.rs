@@ -26,6 +26,7 @@ use crate::{
     facts::User,
     here::{Functions, Here},
     host::{Done, invalid_termination},
+    objects::is_sorted_cast,
     oids::{INLINE_CODE, SQL, object_of},
     parsed::parse,
     refcursors::SharedCursors,
@@ -266,6 +267,20 @@ fn script(here: &Here<'_>, function: u32) -> Result<rupg_analyze::Script> {
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
 
+/// The statements of a function, with a query around the last statement. That query can cast all columns.
+fn with_outer_query(here: &Here<'_>, function: u32) -> Result<rupg_analyze::Script> {
+    let mut script = script(here, function)?;
+    if let Some((last, _)) = script.statements.last_mut()
+        && let Some(mut outer) = parse("SELECT * FROM (SELECT) AS result")?.pop()
+        && let Node::SelectStmt(select) = &mut outer.node
+        && let [Some(Node::RangeSubselect(from))] = &mut select.fromClause[..]
+    {
+        from.subquery = Some(last.clone());
+        *last = outer.node;
+    }
+    Ok(script)
+}
+
 /// A CREATE FUNCTION with BEGIN ATOMIC in the place of RETURN. That word may also be a name, so the parser decides.
 fn with_atomic_body(text: &str) -> Option<String> {
     let mut lexer = Lexer::new(text);
@@ -303,7 +318,11 @@ pub(crate) fn run_sql(
         let query = match known {
             Some(query) => query,
             None => {
-                let query = script.analyze(calls.here.now(), types, at).map_err(context)?;
+                let query = script.analyze(calls.here.now(), types, at).or_else(|error| match is_sorted_cast(&error) {
+                    true => with_outer_query(calls.here.now(), function)?.analyze(calls.here.now(), types, at),
+                    false => Err(error),
+                });
+                let query = query.map_err(context)?;
                 let query = query.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
                 Rc::clone(running.queries.borrow_mut().entry(key).or_insert(Rc::new(query)))
             }

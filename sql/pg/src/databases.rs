@@ -48,14 +48,19 @@ pub enum DatabaseStatement {
         /// The new one.
         to: String,
     },
-    /// ALTER with options, or a comment, which is not kept.
-    Other {
+    /// ALTER with options.
+    Alter {
         /// Its name.
         name: String,
-        /// What CommandComplete says.
-        tag: &'static str,
         /// CONNECTION LIMIT.
         connection_limit: Option<i32>,
+    },
+    /// COMMENT.
+    Comment {
+        /// Its name.
+        name: String,
+        /// Empty for NULL.
+        text: String,
     },
 }
 
@@ -97,15 +102,14 @@ impl DatabaseStatement {
                 let said = |name: &str| alter.options.iter().flatten().any(|node| is_named(node, name));
                 match ["is_template", "allow_connections", "tablespace"].into_iter().find(|name| said(name)) {
                     Some(name) => return Err(not_yet(&format!("ALTER DATABASE with {name}"))),
-                    None => DatabaseStatement::Other {
+                    None => DatabaseStatement::Alter {
                         name: text(&alter.dbname),
-                        tag: "ALTER DATABASE",
                         connection_limit: connection_limit(&alter.options)?,
                     },
                 }
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
-                DatabaseStatement::Other { name: word(&comment.object), tag: "COMMENT", connection_limit: None }
+                DatabaseStatement::Comment { name: word(&comment.object), text: text(&comment.comment) }
             }
             _ => return Ok(None),
         }))

@@ -102,10 +102,25 @@ impl Names {
         self.shown_with(what, (oid, pretty), &facts)
     }
 
-    /// What DEFAULT and GENERATED of a table's columns say, with the columns' places among the visible ones, from 1.
+    /// The value of one of PostgreSQL's functions about the catalog, by its `pg_proc.oid`.
+    pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let here = Here::naming(&facts, self);
+        let unknown = || Error::internal(format!("function {function} has no body"));
+        let (kernel, row) = rupg_func::kernel(function).zip(builtin::proc_by_oid(function)).ok_or_else(unknown)?;
+        kernel(&Call { session: &here, args: row.argtypes, ret: row.rettype, variadic: false, want: None }, arguments)
+    }
+
+    /// The defaults of a function's arguments, with commas between.
+    pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<ShownExpression>> {
+        let made = self.catalog().function(function).and_then(|known| known.argdefaults.as_deref());
+        let stored = made.or_else(|| builtin::proc_by_oid(function)?.argdefaults);
+        stored.map(|stored| self.shown_expression(stored, 0, schemas)).transpose()
+    }
+
+    /// What DEFAULT and GENERATED of a relation's columns say, with the columns' places among the visible ones, from 1.
     /// `schemas`: the search path, by which types and functions are said without their schema.
-    pub fn shown_defaults(&self, table: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
-        let oid = oid_of(table);
+    pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
         let own = self.catalog().defaults().filter(|default| default.relation == oid);
         own.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
     }
@@ -136,13 +151,9 @@ impl Names {
         }
         let prepared = Display::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let shown = |number: i32, pretty: bool| {
-            let here = Here::naming(&facts, &prepared);
-            let kernel = rupg_func::kernel(PG_GET_INDEXDEF).ok_or_else(|| Error::internal("indexes are not shown"))?;
-            let (args, ret) = (&[crate::oid::OID, crate::oid::INT4, crate::oid::BOOL], crate::oid::TEXT);
-            let call = Call { session: &here, args, ret, variadic: false, want: None };
-            match kernel(&call, &[Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)])? {
+            let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
+            match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
                 Value::Text(text) => Ok(tidied(&text)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
@@ -163,19 +174,15 @@ impl Names {
     /// `stored`: the expression as the crates behind the door keep it.
     pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let mut display = Display::new(self, schemas);
         let (stored, names) = (display.stored(stored)?, display.finish()?);
-        let here = Here::naming(&facts, &names);
-        let kernel = rupg_func::kernel(PG_GET_EXPR).ok_or_else(|| Error::internal("expressions are not shown"))?;
-        let (args, ret) = (&[crate::oid::PG_NODE_TREE, crate::oid::OID, crate::oid::BOOL], crate::oid::TEXT);
-        let call = Call { session: &here, args, ret, variadic: false, want: None };
-        let shown =
-            |pretty: bool| match kernel(&call, &[Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)])?
-            {
+        let shown = |pretty: bool| {
+            let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
+            match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
                 Value::Text(text) => Ok(tidied(&text)),
                 _ => Err(Error::internal("an expression without a text")),
-            };
+            }
+        };
         Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
     }
 
@@ -312,7 +319,8 @@ impl Names {
         let query = view_query(&here, oids::oid_of_relation(id))?.ok_or_else(gone)?;
         let text = rupg_func::view_statement(&query, "v", &[], &here)?;
         // A subquery is indented by one level less in an expression than in a query.
-        Ok(text.split_once("\n  WHERE ").ok_or_else(gone)?.1.replace("\n        ", "\n"))
+        let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
+        Ok(condition.strip_prefix(' ').unwrap_or(condition).replace("\n        ", "\n"))
     }
 
     /// The query of one of PostgreSQL's own views, by its `pg_class.oid`; `None` for another relation.

@@ -76,12 +76,12 @@ impl Names {
         rupg_func::deparse_relation_expression(&node::write_bound(&of.bound), of.parent, &Here::naming(&here, self))
     }
 
-    /// The partitions among these tables, by id, with the condition that their rows meet.
-    pub fn partition_constraints(&self) -> Result<Vec<(u32, String)>> {
+    /// The wanted partitions among these tables, by id, with the condition that their rows meet.
+    pub fn partition_constraints(&self, is_wanted: impl Fn(u32) -> bool) -> Result<Vec<(u32, String)>> {
         let partitions = self.catalog().relations().filter(|relation| relation.partition_of.is_some());
         let mut found = Vec::new();
         for relation in partitions {
-            let Some(id) = id_of(relation.oid) else { continue };
+            let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
             let text = self.shown(Shown::PartitionConstraint, relation.oid, (&[], false))?;
             // The only partition that there is, if it has all rows.
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
@@ -107,7 +107,9 @@ impl Names {
         let parent = self.catalog().relation(parent).ok_or_else(unknown)?;
         let types = key_types(parent)?;
         let facts = Facts::default();
-        let here = Here::naming(&facts, self);
+        // The registration of all row types would make n bounds take n³ steps.
+        let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
+        let here = if is_builtin { Here::about(&facts, 0) } else { Here::naming(&facts, self) };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
             let Some(text) = node.as_ref().map(constant_text).transpose()?.flatten() else { return Ok(None) };
             let value = rupg_func::input(oid, &text, type_mod, &here)?;
@@ -223,7 +225,7 @@ mod tests {
     use crate::NewColumn;
 
     fn column(name: &str, oid: u32) -> NewColumn {
-        NewColumn { name: name.into(), oid, type_mod: -1, default: None, always: false, generated: None }
+        NewColumn { name: name.into(), oid, type_mod: -1, default: None, identity: None, generated: None }
     }
 
     #[test]
@@ -244,7 +246,11 @@ mod tests {
             let bound = names.become_partition(2, 1, &format!("FOR VALUES {said}"), &Facts::default()).unwrap();
             let mut again = family();
             again.attach(2, 1, &bound).unwrap();
-            assert_eq!(again.partition_constraints().unwrap(), names.partition_constraints().unwrap(), "{bound}");
+            assert_eq!(
+                again.partition_constraints(|_| true).unwrap(),
+                names.partition_constraints(|_| true).unwrap(),
+                "{bound}"
+            );
         }
     }
 
@@ -266,9 +272,9 @@ mod tests {
         let mut again = family();
         again.attach(2, 1, &bound).unwrap();
         again.attach(3, 1, "DEFAULT").unwrap();
-        assert_eq!(again.partition_constraints().unwrap(), names.partition_constraints().unwrap());
+        assert_eq!(again.partition_constraints(|_| true).unwrap(), names.partition_constraints(|_| true).unwrap());
         assert_eq!(again.family(oid_of(1)), [oid_of(2), oid_of(3)]);
-        let constraints = names.partition_constraints().unwrap();
+        let constraints = names.partition_constraints(|_| true).unwrap();
         assert!(constraints[0].1.starts_with("((d IS NOT NULL) AND (a IS NOT NULL)"), "{constraints:?}");
         assert!(constraints[1].1.starts_with("(NOT ("), "{constraints:?}");
     }

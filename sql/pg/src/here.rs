@@ -20,7 +20,7 @@ use crate::{
     fifteen,
     oids::{self, PG_CATALOG},
     own::{self, Around},
-    settings::Assignment,
+    settings::{self, Assignment},
     statement::{Rows, Tables, TriggerScope},
     types,
 };
@@ -110,8 +110,8 @@ pub(crate) struct Running {
     pub scripts: RefCell<HashMap<(u32, u64), Rc<rupg_analyze::Script>>>,
     /// Their analysed statements.
     pub queries: RefCell<HashMap<QueryKey, Rc<Query>>>,
-    /// The search path of the function that runs, where no session keeps it.
-    path: RefCell<Option<Vec<String>>>,
+    /// The search path of each function with settings that runs or is checked. It counts where no session keeps the settings.
+    paths: RefCell<Vec<Option<Vec<String>>>>,
     /// The scope of the innermost function. `None` outside of functions.
     scope: RefCell<Option<TriggerScope>>,
     /// How many of the running functions are no procedures. The transaction cannot end while one runs.
@@ -199,15 +199,13 @@ impl<'a> Here<'a> {
         let Some(known) = known.filter(|known| known.secdef || !known.config.is_empty()) else { return body() };
         let before = rupg_func::Session::schemas(self);
         self.host.enter_function(&known.config, known.secdef.then_some(function))?;
-        let said = known.config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
-        let unquoted = |name: &str| name.trim().trim_matches('"').replace("\"\"", "\"");
-        let outer = said.map(|said| self.calls.path.replace(Some(said.split(',').map(unquoted).collect())));
+        rupg_analyze::Env::push_function_settings(self, &known.config)?;
         // Statements that were analysed under one search path must not run under another.
         let moved = u64::from(rupg_func::Session::schemas(self) != before);
         self.calls.changes.set(self.calls.changes.get() + moved);
         let result = body();
         self.calls.changes.set(self.calls.changes.get() + moved);
-        outer.into_iter().for_each(|outer| *self.calls.path.borrow_mut() = outer);
+        rupg_analyze::Env::pop_function_settings(self);
         self.host.leave_function().and(result)
     }
     pub(crate) fn trigger_scope(&self) -> TriggerScope {
@@ -301,7 +299,9 @@ impl rupg_func::Session for Here<'_> {
     }
     fn schemas(&self) -> Vec<String> {
         let of_session = self.host.authority().map(|authority| authority.schemas());
-        of_session.or_else(|| self.calls.path.borrow().clone()).unwrap_or_else(|| self.facts.schemas.clone())
+        of_session
+            .or_else(|| self.calls.paths.borrow().iter().flatten().next_back().cloned())
+            .unwrap_or_else(|| self.facts.schemas.clone())
     }
     fn backend_pid(&self) -> i32 {
         self.facts.pid
@@ -315,6 +315,9 @@ impl rupg_func::Session for Here<'_> {
             "default_text_search_config" => Some(self.facts.text_search.to_owned()),
             name => self.facts.extensions.get(name).cloned(),
         }
+    }
+    fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
+        (name == SEARCH_PATH).then(|| settings::schemas_of(text))
     }
     fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
@@ -430,6 +433,14 @@ impl rupg_analyze::Env for Here<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         Ok((name, value))
+    }
+    fn push_function_settings(&self, config: &[String]) -> Result<()> {
+        let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
+        self.calls.paths.borrow_mut().push(said.map(settings::schemas_of));
+        Ok(())
+    }
+    fn pop_function_settings(&self) {
+        self.calls.paths.borrow_mut().pop();
     }
     fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
         rupg_exec::evaluate(expr, self)

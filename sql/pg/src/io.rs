@@ -63,6 +63,9 @@ pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> 
 /// The binary form of a `tsquery` without operands.
 const EMPTY_QUERY: &[u8] = &[0; 4];
 
+/// The length of the binary form of an `oidvector` or `int2vector` without elements.
+const EMPTY_VECTOR_BYTES: usize = 20;
+
 /// The receive function, of a value's binary form. 22P03.
 pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
     use_learned();
@@ -73,7 +76,10 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<V
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
-        // PostgreSQL sends it and refuses to receive it. Tables keep it.
+        // PostgreSQL sends these two and refuses to receive them. Tables and results keep them.
+        _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
+            input(oid, type_mod, "", facts)
+        }
         None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", facts),
         None if is_row(oid) => receive_row(&mut Recv::new(bytes), facts),
         Some(element) if is_row(element) || element == oid::TSQUERY => {

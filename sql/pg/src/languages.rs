@@ -75,7 +75,10 @@ pub fn named(text: &str) -> Option<&'static str> {
 pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
     catalog.set_next_oid(FIRST);
     for (function, arguments) in [("dsnowball_init", 1), ("dsnowball_lexize", 4)] {
-        catalog.create_function(stemmer(function, arguments), &[])?;
+        catalog.create_function(
+            function_in_c((function, "dict_snowball"), vec![oid::INTERNAL; arguments], oid::INTERNAL),
+            &[],
+        )?;
     }
     let template =
         TsTemplate { oid: 0, name: "snowball".into(), namespace: PG_CATALOG, init: FIRST, lexize: FIRST + 1 };
@@ -83,8 +86,8 @@ pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
     LANGUAGES.iter().try_for_each(|language| add_language(catalog, template, language))
 }
 
-/// A function of the stemmers' library; nobody calls it by its name.
-fn stemmer(name: &str, arguments: usize) -> Function {
+/// A function of one of PostgreSQL's libraries. It is listed in `pg_proc`, and no statement calls it.
+pub(crate) fn function_in_c((name, library): (&str, &str), argtypes: Vec<u32>, rettype: u32) -> Function {
     Function {
         oid: 0,
         name: name.to_owned(),
@@ -95,20 +98,20 @@ fn stemmer(name: &str, arguments: usize) -> Function {
         rows: 0,
         support: 0,
         kind: b'f',
-        strict: true,
+        strict: !argtypes.is_empty(),
         leakproof: false,
         volatile: b'v',
         parallel: b'u',
-        rettype: oid::INTERNAL,
+        rettype,
         retset: false,
-        argtypes: vec![oid::INTERNAL; arguments],
+        argtypes,
         allargtypes: Vec::new(),
         argmodes: Vec::new(),
         argnames: Vec::new(),
         argdefaults: None,
         nargdefaults: 0,
         src: name.to_owned(),
-        bin: "$libdir/dict_snowball".to_owned(),
+        bin: format!("$libdir/{library}"),
         body: None,
         config: Vec::new(),
         secdef: false,

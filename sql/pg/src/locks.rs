@@ -134,16 +134,15 @@ fn hand_up_places(query: &mut Query, path: &[usize]) -> Result<Vec<RowMark>> {
     Ok(marks)
 }
 
-/// It reads columns of the queries around it, or queries of their WITH.
+/// It reads columns of the queries around it, or rows that their WITH keeps. Any other query of WITH is copied to its readers.
 fn reads_around(query: &Query) -> bool {
-    let reads_outer = query.all_exprs(0).into_iter().any(|(expr, depth)| {
-        let outer = expr.find(depth, &mut |expr, depth| match &expr.kind {
-            ExprKind::Var(var) if var.levels_up > depth => Some(()),
-            _ => None,
-        });
-        outer.is_some()
+    let mut reads_kept =
+        query.relations.iter().any(|relation| relation.cte.as_ref().is_some_and(|cte| cte.work.is_some()));
+    visit(query, &mut |query| {
+        reads_kept |=
+            query.relations.iter().any(|relation| relation.cte.as_ref().is_some_and(|cte| cte.write.is_some()));
     });
-    reads_outer || (query.ctes.is_empty() && query.relations.iter().any(|relation| relation.cte.is_some()))
+    tree::reads_outer(query) || (query.ctes.is_empty() && reads_kept)
 }
 
 fn column((relation, attnum): (usize, i16), oid: u32) -> Target {

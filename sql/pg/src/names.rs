@@ -8,9 +8,10 @@ use std::{
     sync::{Arc, LazyLock, OnceLock},
 };
 
-use rupg_catalog::{Catalog, Language, NewRelation, RelKind, SequenceData, SequenceInfo};
+use rupg_catalog::{Catalog, Column, Language, NewRelation, RelKind, SequenceData, SequenceInfo};
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin::SessionType;
+use rupg_types::oid;
 
 use crate::{
     languages,
@@ -27,6 +28,8 @@ pub struct Names {
     relations: BTreeMap<u32, (String, String)>,
     /// Types and functions of the catalog, once somebody asks.
     types: OnceLock<Vec<SessionType>>,
+    /// The names before the tables that were added last.
+    before_tables: Option<Arc<Names>>,
 }
 
 /// A column of a new table.
@@ -40,8 +43,8 @@ pub struct NewColumn {
     pub type_mod: i32,
     /// DEFAULT, an SQL expression. It may name sequences that are known already.
     pub default: Option<String>,
-    /// GENERATED ALWAYS AS IDENTITY.
-    pub always: bool,
+    /// GENERATED … AS IDENTITY: whether it is ALWAYS.
+    pub identity: Option<bool>,
     /// GENERATED ALWAYS AS (…) STORED: the expression.
     pub generated: Option<String>,
 }
@@ -81,6 +84,15 @@ impl Names {
         let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };
         // Nothing has the names yet.
         drop(catalog.create_language(language));
+        catalog.set_next_oid(handler);
+        for (name, argument, gives) in [
+            ("plpgsql_call_handler", None, oid::LANGUAGE_HANDLER),
+            ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
+            ("plpgsql_validator", Some(oid::OID), oid::VOID),
+        ] {
+            let function = languages::function_in_c((name, "plpgsql"), Vec::from_iter(argument), gives);
+            drop(catalog.create_function(function, &[]));
+        }
         catalog.set_next_oid(INFORMATION_SCHEMA);
         drop(catalog.create_schema(INFORMATION_SCHEMA_NAME, OWNER));
         let mut names = Names { catalog: Arc::new(catalog), ..Names::default() };
@@ -118,8 +130,14 @@ impl Names {
         Arc::make_mut(&mut self.catalog)
     }
     pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
-        self.catalog = Arc::new(catalog);
+        (self.catalog, self.before_tables) = (Arc::new(catalog), None);
         self.types.take();
+    }
+
+    /// These names without the tables that were added since the last other change.
+    pub(crate) fn before_tables(&mut self) -> Arc<Names> {
+        let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
+        Arc::clone(self.before_tables.insert(known))
     }
 
     /// Hides types and functions from the analyser, until the next [`Names::set_catalog`].
@@ -174,12 +192,23 @@ impl Names {
         if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
             return Ok(());
         }
+        // The one kind of relation that has no type of its rows.
+        self.create_sequence(oid, (namespace, name), Vec::new())
+    }
+
+    /// Adds a sequence. Its options and its values are FlareDB's business.
+    pub(crate) fn create_sequence(
+        &mut self,
+        oid: u32,
+        (namespace, name): (u32, &str),
+        columns: Vec<Column>,
+    ) -> Result<()> {
+        self.before_tables = None;
         let others = self.catalog.next_oid();
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid);
-        let new = NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns: Vec::new() };
-        // The one kind of relation that has no type of its rows.
-        let (ty, data) = (rupg_types::oid::INT8, SequenceData::new(1));
+        let new = NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns };
+        let (ty, data) = (oid::INT8, SequenceData::new(1));
         let info = SequenceInfo { ty, start: 1, increment: 1, max: 1, min: 1, cache: 1, cycle: false, file: oid, data };
         catalog.create_sequence(new, info)?;
         catalog.set_next_oid(others);

@@ -140,6 +140,11 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     found
 }
 
+/// The analyser refuses to cast a function's result column that ORDER BY, GROUP BY or DISTINCT has.
+pub(crate) fn is_sorted_cast(error: &Error) -> bool {
+    error.message().starts_with("a cast of a sorted column")
+}
+
 fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
@@ -435,6 +440,10 @@ impl Names {
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let defined = rupg_analyze::define(node, parsed.text(), &here, &mut changed, OWNER);
         drop(here);
+        // The body is right so far, and the function's calls cast that column.
+        if facts.check_bodies && defined.result.as_ref().is_err_and(is_sorted_cast) {
+            return self.run(parsed, &Facts { check_bodies: false, ..facts.clone() });
+        }
         defined.result.map_err(fifteen::worded)?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;

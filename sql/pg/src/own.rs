@@ -137,6 +137,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_current_snapshot",
     "pg_current_xact_id",
     "pg_database_size",
+    "pg_describe_object",
     "pg_encoding_to_char",
     "pg_export_snapshot",
     "pg_function_is_visible",

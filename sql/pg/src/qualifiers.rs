@@ -48,6 +48,20 @@ fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -
     out + &text[copied..]
 }
 
+/// The text with blanks in the place of `database.` before a schema. A stored statement must outlive its database's name.
+///
+/// `is_schema` gets the second part of a name that begins with `database` and has three parts or more.
+pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> bool) -> Result<String> {
+    let words = words(text)?;
+    let begins = |place: usize| {
+        let signs =
+            [place.wrapping_sub(1), place.wrapping_add(1), place.wrapping_add(3)].map(|place| at(&words, place) == ".");
+        signs == [false, true, true] && at(&words, place) == database && is_schema(at(&words, place + 2))
+    };
+    let blanks = |place: usize| " ".repeat(words[place].end - words[place].start);
+    Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
+}
+
 /// Changes the strings that name an object: `nextval('s')`, `'t'::regclass`. `change` gets the content of each.
 pub fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;

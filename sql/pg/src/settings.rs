@@ -32,6 +32,20 @@ impl Assignment {
     }
 }
 
+/// The names in a value of `search_path`.
+pub(crate) fn schemas_of(text: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let parts = text.split(|sign| {
+        is_quoted ^= sign == '"';
+        sign == ',' && !is_quoted
+    });
+    let name = |part: &str| match part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(inner) => inner.replace("\"\"", "\""),
+        None => part.to_owned(),
+    };
+    parts.map(str::trim).map(name).collect()
+}
+
 /// SET ROLE, SET SESSION AUTHORIZATION, and their forms with RESET.
 #[derive(Clone, Debug)]
 pub struct SetRole {

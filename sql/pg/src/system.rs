@@ -9,7 +9,7 @@ use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Column, FIRST_NORMAL_OID, NewRelation};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::{self, Named};
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{Alias, Node, RangeVar};
 
 use rupg_types::Value;
 
@@ -103,6 +103,30 @@ fn table_oids(query: &mut Query) {
     }
 }
 
+/// Puts `pg_settings` in the place of the function behind that view.
+fn settings_for_function(node: &mut Node) {
+    const FUNCTION: &str = "pg_show_all_settings";
+    if let Node::RangeFunction(from) = node
+        && let [Some(Node::List(call))] = &from.functions[..]
+        && let Some(Some(Node::FuncCall(call))) = call.first()
+        && matches!(call.funcname.last(), Some(Some(Node::String(name))) if &**name == FUNCTION)
+        && !from.ordinality
+    {
+        let alias = from
+            .alias
+            .take()
+            .unwrap_or_else(|| Box::new(Alias { aliasname: Some(FUNCTION.into()), ..Alias::default() }));
+        let (schemaname, relname) = (Some("pg_catalog".into()), Some("pg_settings".into()));
+        *node = Node::RangeVar(Box::new(RangeVar {
+            schemaname,
+            relname,
+            alias: Some(alias),
+            inh: true,
+            ..RangeVar::default()
+        }));
+    }
+}
+
 /// Has a parsed statement read PostgreSQL's relations as they are in version 15: what its names mean then.
 pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Names>> {
     let mut queries = BTreeSet::new();
@@ -111,6 +135,7 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Na
             queries.extend(query.ctename.as_deref().map(str::to_owned));
         }
     });
+    each_node(node, &mut settings_for_function);
     let mut found = BTreeSet::new();
     each_node(node, &mut |node| match node {
         Node::RangeVar(relation) => {

@@ -2,9 +2,11 @@
 
 use rupg_catalog::{Column, NewRelation};
 use rupg_common::Result;
+use rupg_types::oid;
 
 use crate::{
     Facts, Names,
+    here::Here,
     io::shown_with,
     names::{NewColumn, Unique},
     oids::{OWNER, oid_of},
@@ -16,10 +18,12 @@ impl Names {
     /// Adds a sequence.
     pub fn add_sequence(&mut self, id: u32, schema: &str, name: &str) -> Result<()> {
         let namespace = self.namespace(schema)?;
-        let others = self.catalog().next_oid();
-        self.catalog_mut().set_next_oid(oid_of(id));
-        self.make(&format!("CREATE SEQUENCE {}", qualified(schema, name)))?;
-        self.catalog_mut().set_next_oid(others);
+        let columns = [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)];
+        self.create_sequence(
+            oid_of(id),
+            (namespace, name),
+            columns.map(|(name, oid)| Column::new(name, oid, -1, 0)).into(),
+        )?;
         self.note(namespace, schema, name)
     }
 
@@ -48,6 +52,7 @@ impl Names {
         by: Option<&str>,
     ) -> Result<()> {
         let namespace = self.namespace(schema)?;
+        self.before_tables();
         let column = |column: &NewColumn| {
             let collation = types::row(column.oid).map_or(0, |row| row.collation);
             Column::new(column.name.as_str(), column.oid, column.type_mod, collation)
@@ -83,22 +88,40 @@ impl Names {
             let (name, of) = (quoted(&unique.name), of.join(", "));
             let kind = if unique.primary { "PRIMARY KEY" } else { "UNIQUE" };
             let deferral = if unique.deferrable { " DEFERRABLE" } else { "" };
-            self.make(&match unique.constraint {
-                true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
-                false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
-            })?;
+            self.extend(
+                schema,
+                &match unique.constraint {
+                    true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
+                    false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
+                },
+            )?;
         }
         self.catalog_mut().set_next_oid(others);
         for column in columns {
             if let Some(default) = &column.default {
                 let column = quoted(&column.name);
-                self.make_in(schema, &format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+                self.extend(schema, &format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
             }
         }
-        for (number, _) in (1..).zip(columns).filter(|(_, column)| column.always) {
-            self.catalog_mut().set_identity(oid_of(id), number, b'a')?;
+        for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
+            self.catalog_mut().set_identity(oid_of(id), number, if always { b'a' } else { b'd' })?;
         }
         Ok(())
+    }
+
+    /// Gives a table that is being added a key or a default. Any other statement copies the catalog, so n tables would take n² steps.
+    fn extend(&mut self, schema: &str, text: &str) -> Result<()> {
+        // A name in a string may mean one of the tables that `before_tables` lacks.
+        if let ([parsed], false) = (&parse(text)?[..], text.to_ascii_lowercase().contains("regclass")) {
+            let (before, mut schemas) = (self.before_tables(), vec!["public".to_owned(), schema.to_owned()]);
+            schemas.dedup();
+            let facts = Facts { schemas, ..Facts::default() };
+            let here = Here::naming(&facts, &before);
+            if rupg_analyze::define(&parsed.node, parsed.text(), &here, self.catalog_mut(), OWNER).result.is_ok() {
+                return Ok(());
+            }
+        }
+        self.make_in(schema, text)
     }
 
     /// Adds a CHECK of a table; `expr` is its condition.

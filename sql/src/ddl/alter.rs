@@ -157,6 +157,7 @@ impl Altering<'_> {
             let unique = index::Unique {
                 name: said.name,
                 columns: vec![at],
+                included: Vec::new(),
                 nulls_distinct: said.nulls_distinct,
                 deferral,
                 primary: false,

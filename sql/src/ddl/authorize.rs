@@ -136,7 +136,9 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     let (name, creates) = match statement {
         DatabaseStatement::Create { .. } => (None, Some("create")),
         DatabaseStatement::Rename { name, .. } => (Some(name), Some("rename")),
-        DatabaseStatement::Drop { name, .. } | DatabaseStatement::Other { name, .. } => (Some(name), None),
+        DatabaseStatement::Drop { name, .. }
+        | DatabaseStatement::Alter { name, .. }
+        | DatabaseStatement::Comment { name, .. } => (Some(name), None),
     };
     if let Some(database) = name.and_then(|name| catalog.database(name).ok()) {
         catalog.check_owner(&Securable::database(&database))?;

@@ -145,7 +145,14 @@ async fn add_using(
         gateway,
         pending,
         &table,
-        index::Unique { name, columns, nulls_distinct: found.nulls_distinct, deferral, primary },
+        index::Unique {
+            name,
+            columns,
+            included: found.included.clone(),
+            nulls_distinct: found.nulls_distinct,
+            deferral,
+            primary,
+        },
         alone,
     )
     .await

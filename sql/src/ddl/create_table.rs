@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
-    annotation::Topic,
+    annotation::{Topic, WHOLE},
     descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
     error::{Severity, SqlError, SqlResult, SqlState},
     family::OnCommit,
@@ -55,6 +55,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         Some(ast::OnCommit::PreserveRows) | None => OnCommit::PreserveRows,
     };
     super::hint::of_new_table(&mut design.table, &create.table_options)?;
+    design.table.annotate(Topic::Unlogged, WHOLE, create.unlogged.then(String::new));
     (1..)
         .zip(&create.columns)
         .for_each(|(id, said)| design.table.annotate(Topic::Collation, id, column::collation(said)));
@@ -248,6 +249,7 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
         let of_column = |unique: column::Unique| Unique {
             name: unique.name,
             columns: vec![at],
+            included: Vec::new(),
             nulls_distinct: unique.nulls_distinct,
             deferral: unique.deferral,
             primary: false,
@@ -287,6 +289,10 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
 fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
     let mut kept: Vec<Unique> = Vec::new();
     for unique in said {
+        if !unique.included.is_empty() {
+            kept.push(unique);
+            continue;
+        }
         let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
         let of_key = key.as_mut().filter(|key| (&key.columns, key.deferral, true) == own).map(|key| &mut key.name);
         let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
@@ -323,7 +329,7 @@ impl Key {
         let Key { name, columns, deferral } = self;
         match deferral {
             Deferral::Never => Err(Key { name, columns, deferral }),
-            _ => Ok(Unique { name, columns, nulls_distinct: true, deferral, primary: true }),
+            _ => Ok(Unique { name, columns, included: Vec::new(), nulls_distinct: true, deferral, primary: true }),
         }
     }
 }

@@ -91,10 +91,23 @@ pub async fn run(
             }
             Err(error) => Err(error),
         },
-        DatabaseStatement::Other { name, connection_limit, .. } => {
+        DatabaseStatement::Comment { name, text } => {
+            comment(pending, pending.catalog.database(name)?.id, text);
+            Ok(Vec::new())
+        }
+        DatabaseStatement::Alter { name, connection_limit } => {
             limit_connections(pending, pending.catalog.database(name)?.id, *connection_limit);
             Ok(Vec::new())
         }
+    }
+}
+
+/// An empty text removes the comment.
+fn comment(pending: &mut Pending, database: u32, text: &str) {
+    let mut roles = Roles::clone(pending.catalog.roles());
+    if roles.database_comments.insert(database, text.to_owned()).unwrap_or_default() != text {
+        roles.database_comments.retain(|_, text| !text.is_empty());
+        pending.put_roles(roles);
     }
 }
 
@@ -148,6 +161,7 @@ fn drop(pending: &mut Pending, all: &CatalogSnapshot, database: u32) {
     changes.dropped_objects.extend(objects.map(|object| object.id));
     pending.drop_object(database);
     limit_connections(pending, database, Some(-1));
+    comment(pending, database, "");
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.defaults.extract_if(.., |default| default.database == Some(database)).count() > 0 {
         pending.put_roles(roles);

@@ -138,6 +138,12 @@ pub async fn run(
             // A partitioned table goes before its partitions, whose bounds then need no update.
             Entity::Table(_) => (Step::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
+            // One descriptor stands for a trigger, its constraint, and their copies on all partitions.
+            Entity::Object(object)
+                if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
+            {
+                continue;
+            }
             Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
             Entity::Column(table, _) => {
                 narrowed.insert(table.id);

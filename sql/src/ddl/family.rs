@@ -426,7 +426,7 @@ async fn enter(
     change_family(pending, table.id, |family| {
         family.partition = Some(Partition { bound, constraint: String::new() });
     });
-    for id in constrain(pending, &names)? {
+    for id in constrain(pending, &names, table.id)? {
         let is_it = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
         if !(is_it && is_new) {
             check_rows(place, pending, id, is_it).await?;
@@ -442,10 +442,19 @@ fn change_family(pending: &mut Pending, table: u32, change: impl FnOnce(&mut Fam
     pending.put(Arc::new(new));
 }
 
-/// Partitions learn which condition their rows meet; ids of those for which it has changed.
-fn constrain(pending: &mut Pending, names: &pg::Names) -> SqlResult<Vec<u32>> {
-    let mut changed = Vec::new();
-    for (id, constraint) in names.partition_constraints()? {
+/// The table is a default partition.
+pub fn is_default(table: &TableDescriptor) -> bool {
+    table.family.partition.as_ref().is_some_and(|partition| partition.bound.eq_ignore_ascii_case("default"))
+}
+
+/// Partitions learn which condition their rows meet after the table `moved` has come or gone; ids of those for which it has changed.
+fn constrain(pending: &mut Pending, names: &pg::Names, moved: u32) -> SqlResult<Vec<u32>> {
+    let (mut changed, catalog) = (Vec::new(), &pending.catalog);
+    let may_change = |id: u32| {
+        let mut upward = std::iter::successors(catalog.by_id(id), |table| catalog.partitioned(table.id));
+        upward.any(|table| table.id == moved || is_default(table))
+    };
+    for (id, constraint) in names.partition_constraints(may_change)? {
         let known = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
         if known.is_some_and(|known| known.constraint != constraint) {
             change_family(pending, id, |family| {
@@ -495,14 +504,14 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
     // The partitions of a detached table lose its bound.
     if from.is_some() && family.partitioned_by.is_some() {
         let names = names::tree(&pending.catalog, table, None)?;
-        constrain(pending, &names)?;
+        constrain(pending, &names, table)?;
     }
     // The default partition may have more rows now.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
-        && pending.catalog.by_id(*parent).is_some()
+        && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
     {
         let names = names::tree(&pending.catalog, *parent, None)?;
-        constrain(pending, &names)?;
+        constrain(pending, &names, table)?;
     }
     Ok(())
 }
@@ -624,7 +633,10 @@ fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescript
     }
     let has_transition_rows = |object: &&catalog::Object| {
         let words = catalog::directory::words(&object.statements.concat());
-        object.kind == pg::ObjectKind::Trigger && words.contains("referencing") && words.contains("row")
+        object.kind == pg::ObjectKind::Trigger
+            && object.goes_with(table.id)
+            && words.contains("referencing")
+            && words.contains("row")
     };
     if let Some(trigger) = pending.catalog.users_of(table.id).find(has_transition_rows) {
         let (one, many) = if parent.family.partitioned_by.is_some() {
@@ -675,6 +687,7 @@ fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index:
     let unique = |(columns, nulls_distinct): (Vec<String>, bool)| index::Unique {
         name: None,
         columns: columns.iter().filter_map(|name| table.position(name)).collect(),
+        included: Vec::new(),
         nulls_distinct,
         deferral: Deferral::Never,
         primary: false,

@@ -137,6 +137,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::ReplicaIdentity(letter, name) => {
             (Topic::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
+        Hint::Unlogged(said) => (Topic::Unlogged, WHOLE, said.then(String::new)),
         Hint::Other(Some(name)) => return column(name).map(drop),
         Hint::Other(None) | Hint::Parameters(_) => return Ok(()),
     };

@@ -48,6 +48,8 @@ pub struct Unique {
     pub name: Option<String>,
     /// Positions of its columns.
     pub columns: Vec<usize>,
+    /// Positions of the columns of INCLUDE.
+    pub included: Vec<usize>,
     /// NULLS DISTINCT.
     pub nulls_distinct: bool,
     /// When it is checked.
@@ -67,10 +69,10 @@ pub fn read_unique(unique: &UniqueConstraint, columns: &[ColumnDescriptor]) -> S
     let deferral = foreign_key::deferral(unique.characteristics.as_ref())?;
     let named = unique.columns.iter().map(|column| plain(column).map(|(name, _)| name));
     let names = named.collect::<SqlResult<Vec<String>>>()?;
-    let positions = positions(&names, columns, "named in key")?;
     Ok(Unique {
         name: unique.name.as_ref().map(folded),
-        columns: positions,
+        columns: positions(&names, columns, "named in key")?,
+        included: included(&unique.include, columns)?,
         nulls_distinct: unique.nulls_distinct != NullsDistinctOption::NotDistinct,
         deferral,
         primary: false,
@@ -119,6 +121,15 @@ fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlRe
     Ok(found)
 }
 
+/// Positions of the columns of INCLUDE. 42703.
+fn included(names: &[Ident], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
+    let position = |name: String| {
+        let at = columns.iter().position(|column| column.name == name && !column.hidden);
+        at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+    };
+    names.iter().map(folded).map(position).collect()
+}
+
 /// The columns' names in one, for the name of an index.
 pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
     let names: Vec<&str> = columns.iter().map(|at| table.columns[*at].name.as_str()).collect();
@@ -145,14 +156,19 @@ pub fn unique_index(
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
         Some(name) => name,
-        None => catalog.free_name(&table.schema, [&table.name, &joined(table, &unique.columns)], "key", taken),
+        None => catalog.free_name(
+            &table.schema,
+            [&table.name, &joined(table, &[&unique.columns[..], &unique.included].concat())],
+            "key",
+            taken,
+        ),
     };
     let column = |at| IndexColumn { at, descending: false, nulls_first: false };
     Ok(IndexDescriptor {
         id,
         name,
         columns: unique.columns.into_iter().map(column).collect(),
-        included: Vec::new(),
+        included: unique.included,
         unique: true,
         nulls_distinct: unique.nulls_distinct,
         constraint: true,
@@ -252,13 +268,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         let descending = options.sort == Some(OrderBySort::Desc);
         IndexColumn { at: *at, descending, nulls_first: options.nulls_first.unwrap_or(descending) }
     };
-    let named = |name: &Ident| {
-        let at = table.position(&folded(name)).filter(|at| !table.columns[*at].hidden);
-        at.ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", folded(name)))
-        })
-    };
-    let included: Vec<usize> = create.include.iter().map(named).collect::<SqlResult<_>>()?;
+    let included = included(&create.include, &table.columns)?;
     let name = match &create.name {
         Some(name) => RelationName::new(name)?.name,
         None => {

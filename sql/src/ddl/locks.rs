@@ -17,7 +17,7 @@ use catalog::{
 };
 use pg::{ObjectKind, TableAction, TableChange};
 
-use super::{alter, drop::Request};
+use super::{alter, drop::Request, family};
 
 /// Ids of tables and how they are locked, in the order of the statement.
 pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
@@ -141,11 +141,10 @@ impl<'a> Locks<'a> {
 
     /// The default partition of a table, with all below it.
     fn defaults(&mut self, table: &TableDescriptor) {
-        let is_default = |table: &&Table| {
-            table.family.partition.as_ref().is_some_and(|partition| partition.bound.eq_ignore_ascii_case("default"))
-        };
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
-        children.filter(is_default).for_each(|default| self.below(default.id, Mode::AccessExclusive));
+        children
+            .filter(|child| family::is_default(child))
+            .for_each(|default| self.below(default.id, Mode::AccessExclusive));
     }
 
     /// A table, its partitions, and those that inherit from it.

@@ -39,7 +39,10 @@ pub async fn define(
     sql: &str,
     facts: &pg::Facts,
 ) -> SqlResult<Vec<SqlError>> {
-    let parsed = parsed(sql)?;
+    let is_schema =
+        |name: &str| pending.catalog.has_schema(name) && !pending.catalog.has_relation(&facts.database, name);
+    let local = pg::qualifiers::without_database(sql, &facts.database, is_schema);
+    let parsed = parsed(local.as_deref().unwrap_or(sql))?;
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, facts).await;
     }

@@ -4,6 +4,8 @@ use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
+    CatalogSnapshot, Table,
+    directory::words,
     error::{SqlError, SqlResult},
     names,
 };
@@ -19,7 +21,8 @@ use crate::{
 /// Locks them. When one has changed since the snapshot, or may not be had, the statement picks again.
 pub(super) async fn lock(run: &Run<'_>, tables: &mut Tables, work: &Work<'_>) -> SqlResult<()> {
     let locking = work.locking.as_ref().ok_or_else(|| SqlError::internal("a statement without a way to lock rows"))?;
-    let on_locked = on_locked(&names::texts(&run.plan.sql, &run.plan.catalog))?;
+    let texts = names::texts(&run.plan.sql, &run.plan.catalog);
+    let of_all = on_locked(&texts).ok();
     let mut reader = work.reader.clone();
     let mut locked: HashSet<Bytes> = HashSet::new();
     for _ in 0..MAX_ROUNDS {
@@ -34,6 +37,7 @@ pub(super) async fn lock(run: &Run<'_>, tables: &mut Tables, work: &Work<'_>) ->
             if keys.is_empty() {
                 continue;
             }
+            let on_locked = of_all.map_or_else(|| on_locked(&reaching(table, &texts, &run.plan.catalog)), Ok)?;
             let txn = reader.txn(table.storage_id);
             let rows = locking.lock_as(txn, table, &keys, mode(marked.strength), on_locked).await?;
             changed |= changed_since(txn, &rows).await?;
@@ -55,6 +59,20 @@ pub(super) async fn lock(run: &Run<'_>, tables: &mut Tables, work: &Work<'_>) ->
         *tables = run.tables(&work.reading(reader.clone())).await?;
     }
     Err(restless())
+}
+
+/// The statements in these texts that may lock rows of a table. A statement that names only other plain tables cannot.
+fn reaching(table: &Table, texts: &[String], catalog: &CatalogSnapshot) -> Vec<String> {
+    let may_reach = |statement: &&str| {
+        let words = words(statement);
+        let named = Vec::from_iter(catalog.tables().filter(|known| words.contains(&known.name)));
+        named.is_empty()
+            || words.contains("execute")
+            || statement.contains(&table.name)
+            || named.iter().any(|known| known.id == table.id || known.family.has_others_rows())
+            || catalog.of_kind(pg::ObjectKind::View).any(|view| words.contains(&view.name))
+    };
+    texts.iter().flat_map(|text| text.split(';')).filter(may_reach).map(str::to_owned).collect()
 }
 
 /// What the locking clauses of these texts say of rows that others hold. An analysed statement does not tell, so all must say the same: 0A000.

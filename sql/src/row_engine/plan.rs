@@ -301,6 +301,13 @@ impl RowPlan {
         })
     }
 
+    /// 55000 when the statement itself reads a materialized view without rows.
+    pub fn check_populated(&self) -> SqlResult<()> {
+        let is_read = |oid: &u32| self.parts.iter().any(|part| part.scans.iter().any(|scan| scan.table == *oid));
+        let unpopulated = self.tables.iter().filter(|(_, table)| table.family.materialized == Some(false));
+        unpopulated.filter(|(oid, _)| is_read(oid)).try_for_each(|(_, table)| table.check_populated())
+    }
+
     /// The table with this oid in the statement.
     pub fn table(&self, oid: u32) -> Option<&Table> {
         self.tables.iter().find(|(known, _)| *known == oid).map(|(_, table)| table)
@@ -326,6 +333,7 @@ impl RowChange {
     fn new(write: pg::Write, tables: &[(u32, Table)], families: &HashMap<u32, Vec<u32>>) -> SqlResult<Self> {
         let table = tables.iter().find(|(oid, _)| *oid == write.table);
         let (_, table) = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;
+        table.check_changeable()?;
         let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
         let waits = |conflict: &pg::Conflict| {
             table.indexes.iter().any(|index| index.is_deferrable() && conflict.arbiters.contains(&index.name))

@@ -161,6 +161,7 @@ impl Session {
             let message = "cannot change rows in a read-only transaction";
             return Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
+        plan.check_populated()?;
         let (reader, filling) = self.reader().await?;
         let now_us = self.open(false)?.now_us;
         let settings = FormatSettings { now_us, ..self.settings.format.clone() };

@@ -122,7 +122,7 @@ impl Session {
             }
             Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
             Statement::Execute { name: Some(_), .. } => Box::pin(self.execute_prepared(statement, single)).await,
-            Statement::Lock(lock) => Box::pin(self.lock_tables(lock)).await,
+            Statement::Lock(lock) => Box::pin(self.lock_tables(lock, single)).await,
             Statement::Truncate(truncate) => Box::pin(self.truncate(statement, truncate, single)).await,
             Statement::AlterTable(alter) if let Some(text) = missing::respelled(&self.snapshot(), alter) => {
                 pg::AlterTable { tag: "ALTER TABLE", steps: vec![pg::alter_table::Step::Text(text)] }

@@ -75,12 +75,9 @@ impl Session {
             format!("{name} {}", column_type.sql_name())
         };
         let columns: Vec<String> = fields.iter().enumerate().map(column).collect();
-        let (temporary, absent) = (
-            if create.temporary { "TEMPORARY " } else { "" },
-            if create.if_not_exists { "IF NOT EXISTS " } else { "" },
-        );
-        let text =
-            format!("CREATE {temporary}TABLE {absent}{} ({}) {}", create.name, columns.join(", "), create.on_commit);
+        let CreateAs { name, persistence, on_commit, .. } = create;
+        let absent = if create.if_not_exists { "IF NOT EXISTS " } else { "" };
+        let text = format!("CREATE {persistence} TABLE {absent}{name} ({}) {on_commit}", columns.join(", "));
         let Command::Sql(statement) = parse_one(&text)? else { return Err(SqlError::internal("no CREATE TABLE")) };
         let skipped = |session: &Session| {
             let is_it =

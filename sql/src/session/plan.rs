@@ -246,6 +246,18 @@ impl StatementPlan {
         Ok(plan.parts.iter().try_for_each(|part| part.statement.check_privileges())?)
     }
 
+    /// 55000 when it reads a materialized view without rows. Such a statement can be prepared and described.
+    pub fn check_populated(&self, catalog: &CatalogSnapshot) -> SqlResult<()> {
+        match &self.kind {
+            PlanKind::Rows(plan) => plan.check_populated(),
+            _ => self
+                .tables
+                .iter()
+                .filter_map(|(id, _)| catalog.by_id(*id))
+                .try_for_each(|table| table.check_populated()),
+        }
+    }
+
     /// The result looks the same: as many columns of the same types.
     pub fn same_result(&self, other: &StatementPlan) -> bool {
         let types = |plan: &StatementPlan| -> Option<Vec<ColumnType>> {
@@ -527,23 +539,15 @@ fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     catalog.has_whole(table, needed)
 }
 
-/// 42809 for changes of a materialized view, 55000 for one without rows.
+/// 42809 for changes of a materialized view.
 fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let tables = plan.tables.iter().filter_map(|(id, mode)| Some((catalog.by_id(*id)?, *mode)));
     for (table, mode) in tables {
         match table.family.materialized {
-            Some(_) if mode >= Mode::RowExclusive => {
-                let message = format!("cannot change materialized view \"{}\"", table.name);
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
+            Some(_) if mode >= Mode::RowExclusive => table.check_changeable()?,
             Some(_) if mode == Mode::RowShare || (plan.locks_rows() && plan.tables.len() == 1) => {
                 let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
-            Some(false) => {
-                let message = format!("materialized view \"{}\" has not been populated", table.name);
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_hint("Use the REFRESH MATERIALIZED VIEW command."));
             }
             _ => {}
         }

@@ -281,6 +281,7 @@ impl Session {
                 self.replan(portal, &snapshot)?;
             }
             portal.plan.check_privileges()?;
+            portal.plan.check_populated(&snapshot)?;
             let past = portal.plan.as_of.is_some() || self.is_past();
             match self.enter_fence(&portal.plan.tables, &snapshot, past)? {
                 Entered::Yes => return Ok(None),

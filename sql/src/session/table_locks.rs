@@ -22,9 +22,9 @@ impl Session {
         Ask { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
     }
 
-    /// LOCK TABLE. 25P01 outside of a block, 55P03 with NOWAIT.
-    pub(super) async fn lock_tables(&mut self, lock: &Lock) -> SqlResult<Running> {
-        if !self.in_block() {
+    /// LOCK TABLE. 25P01 for a `single` statement, whose lock would end at once. 55P03 with NOWAIT.
+    pub(super) async fn lock_tables(&mut self, lock: &Lock, single: bool) -> SqlResult<Running> {
+        if single && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }

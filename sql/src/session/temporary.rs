@@ -1,16 +1,22 @@
-//! The end of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session.
+//! The end of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session or of its process.
+
+use std::sync::Arc;
 
 use catalog::{
     Address, Table,
+    descriptor::TEMPORARY,
     error::{SqlError, SqlResult},
     family::OnCommit,
     name::quoted,
     role::POSTGRES_OID,
+    system::oids,
 };
+use proto::wire::StoreState;
 
 use super::{Session, command::SchemaStatement};
 use crate::{
     ddl::drop::Request,
+    gateway::Gateway,
     statement::{Command, parse_one},
 };
 
@@ -53,11 +59,14 @@ impl Session {
 
     /// Drops all that is in the session's temporary schema.
     pub(super) async fn drop_temporary(&mut self) {
-        if !std::mem::take(&mut self.has_temporary) {
-            return;
+        if std::mem::take(&mut self.has_temporary) {
+            self.empty_schema(&self.temporary_schema()).await;
         }
-        let (schema, catalog) = (self.temporary_schema(), self.catalog.of(self.backend.database.id));
-        let members = catalog.members_of(&schema).into_iter();
+    }
+
+    async fn empty_schema(&mut self, schema: &str) {
+        let catalog = self.catalog.of(self.backend.database.id);
+        let members = catalog.members_of(schema).into_iter();
         let (request, notices) =
             (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.notices.len());
         if !request.named.is_empty()
@@ -67,6 +76,40 @@ impl Session {
         }
         self.notices.truncate(notices);
     }
+}
+
+impl Gateway {
+    /// Drops the temporary objects of processes that have ended. A silent node may come back with its sessions, so all nodes have to answer.
+    pub(crate) async fn drop_orphans(self: &Arc<Self>) -> SqlResult<()> {
+        let all = self.known_catalog();
+        let mut schemas = Vec::new();
+        for database in all.databases() {
+            let catalog = self.known_database(database.id);
+            let others =
+                oids::temporary_schemas(&catalog).into_iter().filter(|schema| gateway_of(schema) != Some(self.id()));
+            schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
+        }
+        if schemas.is_empty() {
+            return Ok(());
+        }
+        let stores = self.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
+        let (answers, mut members) =
+            (self.client().gateways().await?, stores.filter(|store| store.state() != StoreState::Removed));
+        if !members.all(|store| answers.iter().any(|(id, answer)| id.0 == store.id && answer.gateway_id != 0)) {
+            return Ok(());
+        }
+        for (database, schema) in schemas {
+            if gateway_of(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
+                self.administrator(&database)?.empty_schema(&schema).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The gateway whose session has a temporary schema.
+fn gateway_of(schema: &str) -> Option<u64> {
+    schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 
 fn cascading(named: impl Iterator<Item = Address>) -> Request {

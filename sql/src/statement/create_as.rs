@@ -14,8 +14,8 @@ pub struct CreateAs {
     pub name: String,
     /// Names of the first columns.
     pub columns: Vec<String>,
-    /// TEMPORARY.
-    pub temporary: bool,
+    /// `TEMPORARY`, `UNLOGGED`, or nothing.
+    pub persistence: &'static str,
     /// The clause ON COMMIT, or nothing.
     pub on_commit: String,
     /// IF NOT EXISTS.
@@ -53,6 +53,12 @@ fn is(token: &TokenWithSpan, keyword: Keyword) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.keyword == keyword)
 }
 
+/// What the words before TABLE say.
+fn persistence(words: &[TokenWithSpan]) -> &'static str {
+    let known = [(Keyword::TEMP, "TEMPORARY"), (Keyword::TEMPORARY, "TEMPORARY"), (Keyword::UNLOGGED, "UNLOGGED")];
+    known.into_iter().find(|(keyword, _)| words.iter().any(|word| is(word, *keyword))).map_or("", |(_, said)| said)
+}
+
 /// Places of a keyword outside of parentheses.
 fn outside(tokens: &[TokenWithSpan], keyword: Keyword) -> Option<usize> {
     let mut depth = 0usize;
@@ -74,7 +80,7 @@ pub fn parse(sql: &str) -> SqlResult<Option<CreateAs>> {
     if tokens[..at].iter().any(|token| is(token, Keyword::PARTITION) || is(token, Keyword::GENERATED)) {
         return Ok(None);
     }
-    let temporary = tokens[..table].iter().any(|token| is(token, Keyword::TEMP) || is(token, Keyword::TEMPORARY));
+    let persistence = persistence(&tokens[..table]);
     let mut next = table + 1;
     let if_not_exists = is(&tokens[next], Keyword::IF);
     next += if if_not_exists { 3 } else { 0 };
@@ -111,7 +117,7 @@ pub fn parse(sql: &str) -> SqlResult<Option<CreateAs>> {
     Ok(Some(CreateAs {
         name: text(sql, &tokens[next], tokens.get(end)).to_owned(),
         columns,
-        temporary,
+        persistence,
         if_not_exists,
         on_commit: outside(&tokens[..at], Keyword::ON)
             .map_or("", |on| text(sql, &tokens[on], tokens.get(at)))
@@ -135,7 +141,7 @@ pub fn parse_into(sql: &str) -> SqlResult<Option<CreateAs>> {
         [Keyword::TEMP, Keyword::TEMPORARY, Keyword::UNLOGGED, Keyword::TABLE, Keyword::LOCAL, Keyword::GLOBAL];
     let skipped = tokens[at + 1..].iter().take_while(|token| modifiers.iter().any(|word| is(token, *word))).count();
     let begin = at + 1 + skipped;
-    let temporary = tokens[at + 1..begin].iter().any(|token| is(token, Keyword::TEMP) || is(token, Keyword::TEMPORARY));
+    let persistence = persistence(&tokens[at + 1..begin]);
     let mut end = begin + 1;
     while tokens.get(end).is_some_and(|token| token.token == Token::Period) {
         end += 2;
@@ -147,7 +153,7 @@ pub fn parse_into(sql: &str) -> SqlResult<Option<CreateAs>> {
         on_commit: String::new(),
         name: text(sql, name, tokens.get(end)).to_owned(),
         columns: Vec::new(),
-        temporary,
+        persistence,
         if_not_exists: false,
         query: format!("{before} {after}"),
         with_data: true,
@@ -165,7 +171,7 @@ mod tests {
             .unwrap();
         assert_eq!((&*create.name, &*create.query), ("s.\"T\"", "SELECT 1 AS x, '--AS'"));
         assert_eq!(create.columns, ["a", "b"]);
-        assert!(create.temporary && create.if_not_exists && !create.with_data);
+        assert!(create.persistence == "TEMPORARY" && create.if_not_exists && !create.with_data);
         for other in [
             "CREATE TABLE t (a int GENERATED ALWAYS AS IDENTITY)",
             "CREATE TABLE t (a int)",
@@ -179,7 +185,7 @@ mod tests {
     fn select_into_is_the_same() {
         let create = parse_into("SELECT a, b INTO TEMP TABLE public.t FROM u WHERE a > 1").unwrap().unwrap();
         assert_eq!((&*create.name, &*create.query), ("public.t", "SELECT a, b FROM u WHERE a > 1"));
-        assert!(create.temporary);
+        assert_eq!(create.persistence, "TEMPORARY");
         assert_eq!(parse_into("WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x").unwrap(), None);
     }
 }

@@ -169,11 +169,14 @@ fn is_blank(token: &TokenWithSpan) -> bool {
     matches!(token.token, Token::Whitespace(_))
 }
 
-/// CREATE TABLE for CREATE UNLOGGED TABLE: all tables outlive a crash.
+/// CREATE SEQUENCE for CREATE UNLOGGED SEQUENCE: all sequences outlive a crash.
 fn logged(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut solid = (0..tokens.len()).filter(|at| !is_blank(&tokens[*at]));
-    let is_unlogged = |token: &Token| matches!(token, Token::Word(word) if word.keyword == Keyword::UNLOGGED);
-    if let Some(second) = solid.nth(1).filter(|at| is_unlogged(&tokens[*at].token)) {
+    let solid = Vec::from_iter((0..tokens.len()).filter(|at| !is_blank(&tokens[*at])).take(3));
+    let is = |at: usize, keyword| matches!(&tokens[at].token, Token::Word(word) if word.keyword == keyword);
+    if let [_, second, third] = solid[..]
+        && is(second, Keyword::UNLOGGED)
+        && is(third, Keyword::SEQUENCE)
+    {
         tokens.remove(second);
     }
     tokens

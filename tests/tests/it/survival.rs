@@ -208,3 +208,20 @@ async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     .await;
     assert_eq!(count, 1, "the read after the pause is stale");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn temporary_tables_end_with_their_process() {
+    const COUNT: &str = "SELECT count(*) FROM pg_class WHERE relname = 'scratch'";
+    let mut cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.expect("the node serves");
+    client.batch_execute("CREATE TEMP TABLE scratch (id serial)").await.expect("the table is made");
+    assert_eq!(tests::cluster::rows(&client, COUNT).await, "1");
+    cluster.kill(0);
+    cluster.start(0);
+    wait::until("the table to go", RESTART_LIMIT * 2, || async {
+        let left: i64 = cluster.nodes()[0].connect().await?.query_one(COUNT, &[]).await?.get(0);
+        ensure!(left == 0, "the table is still there");
+        Ok(())
+    })
+    .await;
+}

@@ -57,6 +57,11 @@ impl<'a> Closure<'a> {
         self.reached.contains_key(&address) || self.reached.contains_key(&address.whole())
     }
 
+    /// The entity is a partition's copy of an index, a constraint or a trigger.
+    pub fn is_partition_member(&self, address: Address) -> bool {
+        self.reached.get(&address).is_some_and(|reached| reached.with_partition)
+    }
+
     /// All entities, each behind its dependents.
     pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Address> {
         self.order.iter().map(|(address, _)| *address)

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Value};
 
-use super::{PG_CATALOG, table::SystemTable};
+use super::{PG_CATALOG, functions::expression_of, table::SystemTable};
 use crate::{
     CatalogSnapshot,
     error::SqlResult,
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Those with PostgreSQL's own rows, and rows of objects that users have made.
-const KNOWN: [&str; 20] = [
+const KNOWN: [&str; 18] = [
     "pg_aggregate",
     "pg_am",
     "pg_amop",
@@ -25,14 +25,12 @@ const KNOWN: [&str; 20] = [
     "pg_opfamily",
     "pg_proc",
     "pg_range",
-    "pg_trigger",
     "pg_ts_config",
     "pg_ts_config_map",
     "pg_ts_dict",
     "pg_ts_parser",
     "pg_ts_template",
     "pg_type",
-    "pg_shdescription",
 ];
 
 /// There is nothing that would be a row of theirs.
@@ -93,12 +91,11 @@ const ROUTINES_AND_TYPES: [ObjectKind; 4] =
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut groups, kinds) = match name {
-        "pg_trigger" => (Vec::new(), &[ObjectKind::Trigger][..]),
         "pg_type" => {
             let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
             (names::groups(tables.into_iter(), snapshot)?, &[ObjectKind::Type, ObjectKind::View][..])
         }
-        "pg_am" | "pg_language" | "pg_conversion" | "pg_shdescription" => (Vec::new(), &[][..]),
+        "pg_am" | "pg_language" | "pg_conversion" => (Vec::new(), &[][..]),
         _ => (Vec::new(), &ROUTINES_AND_TYPES[..]),
     };
     for kind in kinds {
@@ -134,6 +131,13 @@ fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool)
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = row[shown].clone();
         }
+    }
+    if let Some(stored) = table.place("conbin").or(table.place("proargdefaults")) {
+        for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
+            row[stored] = Value::Text(expression_of(row[0].as_oid().unwrap_or_default()));
+        }
+        // Later versions of PostgreSQL list a domain's NOT NULL, which has no expression.
+        rows.retain(|row| name != "pg_constraint" || row[stored] != Value::Null);
     }
     Ok(rows)
 }

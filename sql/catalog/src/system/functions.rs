@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pg::{ObjectKind, Shown, ShownIndex};
+use pg::{Address, ObjectKind, Shown, ShownIndex, Value};
 
 use super::{
     PG_CATALOG, inquiry,
@@ -12,12 +12,13 @@ use super::{
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor,
     annotation::Topic,
+    dependency::partition_members,
     descriptor::{IndexColumn, IndexDescriptor, SpecialIndex},
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
     names,
     sequence::Owner,
-    types::{Datum, NO_TYPE_MOD, PgType},
+    types::{Datum, NO_TYPE_MOD, PgType, values},
 };
 
 /// PostgreSQL's number for UTF8 in `pg_database.encoding`.
@@ -25,6 +26,19 @@ pub const UTF8_ENCODING: i64 = 6;
 
 /// Between the two forms of an expression in `adbin`, which nobody but `pg_get_expr` reads: with all parentheses, and pretty.
 pub const FORMS: char = '\u{1f}';
+
+/// `conbin` and `proargdefaults` have this and the oid of their row. `pg_get_expr` makes the text when it is asked.
+const EXPRESSION_OF: &str = "expression of ";
+
+/// What stands for the expression of a constraint, or for the defaults of a function.
+pub(super) fn expression_of(oid: u32) -> String {
+    format!("{EXPRESSION_OF}{oid}")
+}
+
+/// Values of `pg_proc.oid`.
+const DESCRIBE_OBJECT: u32 = 3537;
+const RELATION_IS_UPDATABLE: u32 = 3842;
+const COLUMN_IS_UPDATABLE: u32 = 3843;
 
 /// UPDATE, INSERT and DELETE, as `pg_relation_is_updatable` writes them.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
@@ -39,27 +53,42 @@ type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
 /// All of them. Those about privileges are in [`inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
     (pg::partition_tree::PARENT, |names, a| {
-        let Some(table) = names.tree_member(&a[0])? else { return Ok(Datum::Null) };
-        Ok(Datum::Oid(names.0.partitioned(table.id).map_or(0, |parent| oids::of(parent.id))))
+        Ok(names
+            .tree_member(&a[0])
+            .map_or(Datum::Null, |(table, oid)| Datum::Oid(names.above(table, oid).unwrap_or(0))))
     }),
     (pg::partition_tree::CHILD, |names, a| {
-        let table = names.tree_member(&a[0])?.filter(|table| table.family.partitioned_by.is_some());
-        let child = table.map(|table| number(&a[1]).and_then(|at| table.family.children.get(at as usize)));
-        Ok(child.map_or(Datum::Null, |child| Datum::Oid(child.map_or(0, |id| oids::of(*id)))))
+        let member = names.tree_member(&a[0]).filter(|(table, _)| table.family.partitioned_by.is_some());
+        let Some((table, oid)) = member else { return Ok(Datum::Null) };
+        let children = table.family.children.iter().filter_map(|id| names.0.by_id(*id));
+        let mut below = children.filter_map(|child| names.below(child, oid));
+        Ok(Datum::Oid(number(&a[1]).and_then(|at| below.nth(at as usize)).unwrap_or(0)))
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
     ("pg_collation_is_visible", |_, _| Ok(Datum::Bool(true))),
-    ("pg_column_is_updatable", |names, a| Ok(Datum::Bool(names.table_of(&a[0]).is_some()))),
+    ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
+        Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
+        None => {
+            names.inquire(COLUMN_IS_UPDATABLE, &a[0], &[&[Datum::Oid(number(&a[0]).unwrap_or(0))], &a[1..]].concat())
+        }
+    }),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
+    ("pg_describe_object", |names, a| {
+        let [class, oid, column] = [0, 1, 2].map(|at| number(&a[at]).unwrap_or(0));
+        let address = Address { class, oid, column };
+        match names.0.entity(address) {
+            Some(_) => Ok(Datum::text(names.0.described(address))),
+            None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+        }
+    }),
     ("pg_encoding_to_char", |_, a| Ok(Datum::text(if a[0].as_i64() == Some(UTF8_ENCODING) { "UTF8" } else { "" }))),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_get_constraintdef", |names, a| match number(&a[0]).and_then(pg::oids::object_of) {
-        // Of a domain.
-        Some(_) => shown(&names.0, Shown::Constraint, a),
-        None => Ok(names.constraint_definition(&a[0], a.get(1))),
+    ("pg_get_constraintdef", Names::constraint),
+    ("pg_get_expr", |names, a| match text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {
+        Some(oid) => names.stored_expression(oid, is_true(a.get(2))),
+        None => Ok(Datum::text(names.shown_expression(text(&a[0]), a.get(2)))),
     }),
-    ("pg_get_expr", |names, a| Ok(Datum::text(names.shown_expression(text(&a[0]), a.get(2))))),
     ("pg_get_function_arg_default", |names, a| {
         let schemas = names.schemas();
         let object = number(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
@@ -82,7 +111,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
         Ok(key.map_or(Datum::Null, |key| Datum::text(key.as_str())))
     }),
-    ("pg_get_ruledef", |names, a| shown(&names.0, Shown::Rule, a)),
+    ("pg_get_ruledef", Names::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_triggerdef", |names, a| shown(&names.0, Shown::Trigger, a)),
     ("pg_get_userbyid", |names, a| {
@@ -112,13 +141,18 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
     }),
     ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
-    ("pg_relation_is_updatable", |names, a| {
-        Ok(Datum::Int4(if names.table_of(&a[0]).is_some() { ALL_CHANGES } else { 0 }))
+    ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
+        Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
+        None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),
     }),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
     ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("shobj_description", |_, _| Ok(Datum::Null)),
+    ("shobj_description", |names, a| {
+        let comments = &names.0.roles().database_comments;
+        let found = comments.iter().find(|(id, _)| Some(oids::database(**id)) == number(&a[0]));
+        Ok(found.filter(|_| text(&a[1]) == "pg_database").map_or(Datum::Null, |(_, text)| Datum::text(text.as_str())))
+    }),
 ];
 
 /// What the function of that name gives; `None` where it is none of these.
@@ -148,15 +182,12 @@ fn is_true(datum: Option<&Datum>) -> bool {
 /// A type's name with its modifier.
 fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     let Some(oid) = number(oid) else { return Datum::Null };
-    let type_mod = type_mod.as_i64().and_then(|value| i32::try_from(value).ok()).unwrap_or(NO_TYPE_MOD);
-    if oid == 0 {
-        return Datum::text("-");
-    }
-    let named = |pg_type: PgType| match type_mod {
-        NO_TYPE_MOD => pg_type.sql_name().to_owned(),
-        type_mod => pg::io::shown_with(oid, type_mod),
-    };
-    Datum::text(PgType::from_oid(oid).map_or_else(|| "???".to_owned(), named))
+    // With the modifier -1 the names `character` and `bit` would mean a length of 1.
+    Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
+        _ if oid == 0 => "-".to_owned(),
+        (Some(known), None) => known.sql_name().to_owned(),
+        (_, type_mod) => pg::io::shown_with(oid, type_mod.unwrap_or(NO_TYPE_MOD)),
+    })
 }
 
 fn number(datum: &Datum) -> Option<u32> {
@@ -297,20 +328,31 @@ impl Names {
     fn is_visible(&self, datum: &Datum) -> bool {
         let relation = self.holder(datum);
         let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
-        let schema = match (relation, self.sequence_of(datum), view) {
-            (Some(table), ..) => &table.schema,
-            (_, Some(sequence), _) => &sequence.schema,
-            (.., Some(view)) => &view.schema,
+        let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == number(datum)));
+        let (schema, name) = match (relation, self.sequence_of(datum), view) {
+            (Some(table), ..) => (&table.schema, index.map_or(&table.name, |(_, name)| name)),
+            (_, Some(sequence), _) => (&sequence.schema, &sequence.name),
+            (.., Some(view)) => (&view.schema, &view.name),
             _ => {
                 let system = pg::relations::all().iter().find(|known| Some(known.oid) == number(datum));
                 return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema));
             }
         };
-        self.0.searched().schemas().any(|searched| searched == schema)
+        self.finds(schema)
+            && !self
+                .0
+                .searched()
+                .schemas()
+                .take_while(|searched| searched != schema)
+                .any(|before| self.0.has_relation(before, name))
     }
 
     /// `format_type`: a type's name with its modifier, as it can be written here.
     pub fn type_name(&self, datum: &Datum, type_mod: &Datum) -> Datum {
+        if let Some((oid, table)) = number(datum).zip(self.holder(datum)) {
+            let array = if oid == pg::oids::row_type_array(oids::of(table.id)) { "[]" } else { "" };
+            return Datum::text(format!("{}{array}", self.0.shown_relation(&table.schema, &table.name)));
+        }
         let own = number(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
         let Some((oid, object)) = own else { return format_type(datum, type_mod) };
         let visible = self.0.searched().schemas().any(|searched| searched == object.schema);
@@ -326,18 +368,83 @@ impl Names {
         self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
-    /// The table with this oid, if it is partitioned or a partition. 0A000 for an index of such a table.
-    fn tree_member(&self, datum: &Datum) -> SqlResult<Option<&TableDescriptor>> {
-        let is_member =
-            |table: &&TableDescriptor| table.family.partitioned_by.is_some() || table.family.partition.is_some();
-        let has_index = |table: &TableDescriptor| oids::indexes(table).any(|(oid, _)| Some(oid) == number(datum));
-        match self.table_of(datum) {
-            Some(table) => Ok(Some(&**table).filter(is_member)),
-            None if self.holder(datum).map(|table| &**table).filter(is_member).is_some_and(has_index) => {
-                Err(SqlError::unsupported("the partition tree of an index"))
-            }
-            None => Ok(None),
+    /// The oid of a table or an index in a partition tree, with that table.
+    fn tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
+        let (table, oid) = (self.holder(datum)?, number(datum)?);
+        let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
+        let is_member = table.family.partitioned_by.is_some() || self.above(table, oid).is_some();
+        (is_relation && is_member).then_some((table, oid))
+    }
+
+    /// The pairs of a partition's relations and those of its partitioned table.
+    fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
+        let own = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
+        own.into_iter()
+            .chain(partition_members(&self.0, table).into_iter().map(|member| [member.own.oid, member.above.oid]))
+    }
+
+    fn above(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
+        self.pairs(partition).find(|[own, _]| *own == oid).map(|[_, above]| above)
+    }
+
+    fn below(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
+        self.pairs(partition).find(|[_, above]| *above == oid).map(|[own, _]| own)
+    }
+
+    /// What the crate `pg` needs to know the object with this oid.
+    fn about(&self, oid: u32) -> SqlResult<Arc<pg::Names>> {
+        match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
+            Some(object) => names::about(object.id, &self.0),
+            None => Ok(Arc::new(pg::Names::new())),
         }
+    }
+
+    /// The answer of PostgreSQL's function with this oid, about the object with the oid `subject`.
+    fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
+        let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
+        let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
+        Ok(match self.about(number(subject).unwrap_or(0))?.inquire(function, &arguments, &self.schemas())? {
+            Value::Bool(truth) => Datum::Bool(truth),
+            Value::Int4(number) => Datum::Int4(number),
+            Value::Text(text) => Datum::text(text),
+            _ => Datum::Null,
+        })
+    }
+
+    /// `pg_get_expr` of [`expression_of`] this oid.
+    fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
+        if let Some(shown) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
+            return Ok(Datum::text(if pretty { shown.pretty } else { shown.plain }));
+        }
+        let definition = self.constraint(&[Datum::Oid(oid), Datum::Bool(pretty)])?;
+        let condition = text(&definition).strip_prefix("CHECK (").and_then(|rest| rest.rsplit_once(')'));
+        Ok(condition.map_or(Datum::Null, |(condition, _)| Datum::text(condition)))
+    }
+
+    /// `pg_get_constraintdef`, of a domain's constraint or of a table's.
+    fn constraint(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        match number(&arguments[0]).and_then(pg::oids::object_of) {
+            Some(_) => shown(&self.0, Shown::Constraint, arguments),
+            None => Ok(self.constraint_definition(&arguments[0], arguments.get(1))),
+        }
+    }
+
+    /// `pg_get_ruledef`, also of the rule by which a view is its query.
+    fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let object = number(&arguments[0]).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
+            return shown(&self.0, Shown::Rule, arguments);
+        };
+        let table = view.rule_of.and_then(|id| self.0.by_id(id));
+        let (schema, name) = table.map_or((&view.schema, &view.name), |table| (&table.schema, &table.name));
+        let is_short = is_true(arguments.get(1)) && self.finds(schema);
+        let schema = if is_short { String::new() } else { format!("{}.", quoted(schema)) };
+        let query = shown(&self.0, Shown::View, &[&[Datum::Oid(oids::view(view.id))], &arguments[1..]].concat())?;
+        Ok(Datum::text(format!(
+            "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}{} DO INSTEAD {}",
+            quoted(name),
+            text(&query)
+        )))
     }
 
     /// Keys and definition of an index over expressions or of some rows.
@@ -448,7 +555,13 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
         (false, true) => "UNIQUE",
         (false, false) => "UNIQUE NULLS NOT DISTINCT",
     };
-    format!("{kind} ({}){}", columns.collect::<Vec<_>>().join(", "), index.deferral.words())
+    format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, index), index.deferral.words())
+}
+
+/// The clause INCLUDE, or nothing.
+fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
+    let names = Vec::from_iter(index.included.iter().map(|at| quoted(&table.columns[*at].name)));
+    if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
 }
 
 /// The CREATE INDEX that would make a primary key's index.
@@ -500,8 +613,7 @@ pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> Str
     let parameters =
         Vec::from_iter(parameters.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
     let parameters = if parameters.is_empty() { String::new() } else { format!(" WITH ({})", parameters.join(", ")) };
-    let included: Vec<_> = index.included.iter().map(|at| quoted(&table.columns[*at].name)).collect();
-    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
+    let included = included(table, index);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
     definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
 }

@@ -66,6 +66,8 @@ pub struct View<'a> {
     pub columns: Vec<ColumnDescriptor>,
     /// `reloptions`, such as `check_option=local`.
     pub options: Vec<String>,
+    /// The defaults of its columns, by `attnum`.
+    pub defaults: Vec<(i16, pg::ShownExpression)>,
 }
 
 /// What `read` finds about each object of a kind.
@@ -93,11 +95,16 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
         let pg_type = PgType::from_oid(oid).unwrap_or(PgType::Unknown);
         ColumnDescriptor::new(number, name, ColumnType { pg_type, type_mod })
     };
-    each(snapshot, ObjectKind::View, |names, object| View {
-        object,
-        columns: (1..).zip(names.columns_of_view(object.id)).map(column).collect(),
-        options: names.options_of_view(object.id),
-    })
+    let schemas = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
+    let views = each(snapshot, ObjectKind::View, |names, object| {
+        Ok(View {
+            object,
+            columns: (1..).zip(names.columns_of_view(object.id)).map(column).collect(),
+            options: names.options_of_view(object.id),
+            defaults: names.shown_defaults(oids::view(object.id), &schemas)?,
+        })
+    });
+    views?.into_iter().collect()
 }
 
 /// Rules that change statements which write rows.

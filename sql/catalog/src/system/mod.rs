@@ -39,7 +39,9 @@ mod pg_policy;
 mod pg_rewrite;
 mod pg_sequence;
 mod pg_shdepend;
+mod pg_shdescription;
 mod pg_tablespace;
+mod pg_trigger;
 pub mod privileges;
 pub mod table;
 
@@ -80,7 +82,9 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_rewrite", pg_rewrite::rows),
     ("pg_sequence", pg_sequence::rows),
     ("pg_shdepend", pg_shdepend::rows),
+    ("pg_shdescription", pg_shdescription::rows),
     ("pg_tablespace", pg_tablespace::rows),
+    ("pg_trigger", pg_trigger::rows),
 ];
 
 /// A system table that is made of the snapshot alone; `None` for any other.

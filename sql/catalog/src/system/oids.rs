@@ -101,6 +101,11 @@ const COLUMN_ROOM: u32 = 2048;
 /// Tables whose ids differ by a multiple of this number share the oids of their defaults.
 const DEFAULT_TABLES: u32 = 400_000;
 
+/// The default of a view's column. Tables and views have their ids from one counter.
+pub fn default_of_view(view: u32, number: i16) -> u32 {
+    FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
+}
+
 /// A column's default.
 pub fn default(table: &TableDescriptor, column_id: u32) -> u32 {
     FIRST_DEFAULT + table.id % DEFAULT_TABLES * COLUMN_ROOM + column_id

@@ -3,7 +3,7 @@
 use super::{
     PG_CATALOG,
     functions::FORMS,
-    oids,
+    made, oids,
     table::{SystemTable, int2, oid, text},
 };
 use crate::{CatalogSnapshot, ColumnDescriptor, TableDescriptor, error::SqlResult, name::quoted, names};
@@ -41,6 +41,16 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ]);
         }
     }
+    for view in made::views(snapshot)? {
+        for (number, shown) in view.defaults {
+            rows.push(&[
+                ("oid", oid(oids::default_of_view(view.object.id, number))),
+                ("adrelid", oid(oids::view(view.object.id))),
+                ("adnum", int2(number)),
+                ("adbin", text(format!("{}{FORMS}{}", shown.plain, shown.pretty))),
+            ]);
+        }
+    }
     Ok(rows)
 }
 
@@ -54,7 +64,8 @@ fn is_shown_so(said: &str) -> bool {
 
 fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
-    let shown = names::of_table(table, snapshot).and_then(|names| Ok(names.shown_defaults(table.id, &schemas)?));
+    let shown =
+        names::of_table(table, snapshot).and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
     shown.unwrap_or_else(|error| {
         tracing::error!(table = table.name, %error, "the defaults could not be shown as PostgreSQL does");
         Vec::new()

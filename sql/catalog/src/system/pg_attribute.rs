@@ -36,7 +36,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     }
     for view in made::views(snapshot)? {
         let relation = oids::view(view.object.id);
-        view.columns.iter().for_each(|column| push_attribute(&mut rows, relation, column.id, column));
+        for column in &view.columns {
+            push_attribute(&mut rows, relation, column.id, column);
+            rows.amend(&[("atthasdef", truth(view.defaults.iter().any(|(number, _)| *number == column.id as i16)))]);
+        }
     }
     rows.extend(made::of_types(snapshot, &rows, "pg_attribute")?);
     rows.extend(SYSTEM.clone());

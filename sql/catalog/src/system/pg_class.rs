@@ -26,22 +26,24 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for sequence in snapshot.sequences() {
         let namespace = oids::schema_of(snapshot, &sequence.schema);
         let (oid, name) = (oids::of(sequence.id), &sequence.name);
-        let temporary = sequence.schema.starts_with(TEMPORARY);
+        let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
+        let persistence = persistence(&sequence.schema, owner.map(|table| &**table));
         // last_value, log_cnt, is_called, as PostgreSQL counts them.
         let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
-        push_relation(&mut rows, &Relation { temporary, ..relation });
+        push_relation(&mut rows, &Relation { persistence, ..relation });
     }
-    for made::View { object: view, columns, options } in made::views(snapshot)? {
+    for made::View { object: view, columns, options, .. } in made::views(snapshot)? {
         let namespace = oids::schema_of(snapshot, &view.schema);
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
-        let temporary = view.schema.starts_with(TEMPORARY);
+        let persistence = persistence(&view.schema, None);
         let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
         let has_triggers = snapshot.users_of(view.id).any(|known| known.kind == pg::ObjectKind::Trigger);
         push_relation(
             &mut rows,
             &Relation {
-                temporary,
+                persistence,
                 has_triggers,
+                has_rules: true,
                 options: Some(&*options.join(",")).filter(|all| !all.is_empty()),
                 ..relation
             },
@@ -50,6 +52,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     rows.extend(made::of_types(snapshot, &rows, "pg_class")?);
     rows.extend(SYSTEM.clone());
     Ok(rows)
+}
+
+/// Of a relation in this schema that is, or belongs to, `table`.
+fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
+    let is_unlogged = table.is_some_and(|table| table.annotation(Topic::Unlogged, WHOLE).is_some());
+    schema.starts_with(TEMPORARY).then_some("t").or(is_unlogged.then_some("u"))
 }
 
 /// What a row of pg_class says beside what is the same for all.
@@ -69,8 +77,8 @@ struct Relation<'a> {
     has_triggers: bool,
     has_rules: bool,
     row_security: bool,
-    /// It ends with a session.
-    temporary: bool,
+    /// `relpersistence`; `None` for a permanent relation.
+    persistence: Option<&'static str>,
     /// Its partitions, or what it is a partition of; INHERITS.
     family: Option<&'a Family>,
     /// `reloptions`, each as `name=value`, with commas between.
@@ -102,7 +110,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("reltoastrelid", oid(0)),
         ("relhasindex", truth(relation.has_index)),
         ("relisshared", truth(false)),
-        ("relpersistence", text(if relation.temporary { "t" } else { "p" })),
+        ("relpersistence", text(relation.persistence.unwrap_or("p"))),
         ("relkind", text(relation.kind)),
         ("relnatts", int2(relation.columns as i16)),
         ("relchecks", int2(relation.checks as i16)),
@@ -138,6 +146,7 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
                 kind: if relation.is_view { "v" } else { "r" },
                 method: if relation.is_view { 0 } else { oids::HEAP },
                 columns: relation.columns.len(),
+                has_rules: relation.is_view,
                 ..Relation::default()
             },
         );
@@ -146,7 +155,7 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 });
 
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
-    let (namespace, temporary) = (oids::schema_of(snapshot, &table.schema), table.schema.starts_with(TEMPORARY));
+    let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
     let partitioned = table.family.partitioned_by.is_some();
     push_relation(
         rows,
@@ -167,7 +176,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
             row_security: table.row_security,
             family: Some(&table.family),
-            temporary,
+            persistence,
             options: table.annotation(Topic::Parameters, WHOLE),
         },
     );
@@ -183,7 +192,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
-        push_relation(rows, &Relation { temporary, options, ..relation });
+        push_relation(rows, &Relation { persistence, options, ..relation });
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
     }
 }

@@ -1,7 +1,9 @@
 //! `pg_constraint`: the constraints of tables and domains.
 
 use super::{
-    PG_CATALOG, made, oids,
+    PG_CATALOG,
+    functions::expression_of,
+    made, oids,
     table::{SystemTable, int4, oid, text, truth},
 };
 use crate::{
@@ -38,6 +40,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("conislocal", truth(is_local)),
             ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
             ("conkey", columns),
+            ("conbin", check.map_or(Datum::Null, |_| text(expression_of(id)))),
         ]);
     };
     for table in snapshot.tables() {

@@ -29,8 +29,8 @@ impl OwnStatement for DatabaseStatement {
             let tag = match self {
                 DatabaseStatement::Create { .. } => "CREATE DATABASE",
                 DatabaseStatement::Drop { .. } => "DROP DATABASE",
-                DatabaseStatement::Rename { .. } => "ALTER DATABASE",
-                DatabaseStatement::Other { tag, .. } => tag,
+                DatabaseStatement::Rename { .. } | DatabaseStatement::Alter { .. } => "ALTER DATABASE",
+                DatabaseStatement::Comment { .. } => "COMMENT",
             };
             if !single && matches!(self, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
                 let message = format!("{tag} cannot run inside a transaction block");
@@ -44,7 +44,7 @@ impl OwnStatement for DatabaseStatement {
                 }
                 DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
-                DatabaseStatement::Other { .. } => {}
+                DatabaseStatement::Alter { .. } | DatabaseStatement::Comment { .. } => {}
             }
             session.schema_change(SchemaStatement::Database(self), single).await?;
             Ok(Running::done(tag))

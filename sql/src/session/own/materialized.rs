@@ -74,7 +74,7 @@ impl Session {
         let shown = format!("{}.{}", quoted(&table.schema), quoted(&table.name));
         if concurrently {
             if !with_data {
-                let message = "REFRESH options CONCURRENTLY and WITH NO DATA cannot be used together";
+                let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";
                 return Err(SqlError::syntax(message));
             }
             if table.family.materialized == Some(false) {
