@@ -42,6 +42,15 @@ SELECT ''::oidvector AS oids, ''::int2vector AS numbers \gset
 SELECT length(:'oids'), length(:'numbers');
 SELECT lanname, proname FROM pg_language JOIN pg_proc p ON p.oid = lanplcallfoid;
 SELECT setting FROM pg_show_all_settings() WHERE name = 'standard_conforming_strings';
+SELECT e.* FROM pg_available_extensions() e (name, version, comment) JOIN pg_available_extension_versions USING (name) WHERE name = 'hstore';
+SELECT count(*) FROM pg_class c LEFT JOIN pg_type t ON (t.oid, typrelid) = (reltype, c.oid) WHERE relkind IN ('r', 'v') AND t.oid IS NULL;
+CREATE TYPE s.nest AS (inside s.t);
+SELECT has_column_privilege('s.nest'::regclass, 'inside', 'SELECT');
+SELECT row(t)::s.nest, row(t), ARRAY[t] FROM s.t WHERE id = 1;
+DROP TYPE s.nest;
+CREATE FUNCTION s.loud(s.t) RETURNS text LANGUAGE sql RETURN upper($1.name);
+SELECT s.loud(l), s.loud(l.*), l::s.t FROM (TABLE s.t) l ORDER BY 1;
+DROP FUNCTION s.loud;
 SELECT pg_describe_object('pg_proc'::regclass, 's.greet'::regproc, 0), pg_describe_object('pg_type'::regclass, 23, 0);
 CREATE TABLE t (id int);
 SET search_path = public, s;
@@ -87,6 +96,24 @@ WITH wanted AS (SELECT unnest(ARRAY['a', 'c']) AS name),
 SELECT * FROM done ORDER BY 1;
 INSERT INTO loose DEFAULT VALUES;
 DO $$ BEGIN PERFORM FROM loose FOR UPDATE; PERFORM FROM s.t FOR UPDATE SKIP LOCKED; END $$;
+
+-- A transaction with one snapshot uses its own index.
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+INSERT INTO s.t VALUES (4, 'd', 4);
+UPDATE s.t SET n = id;
+CREATE UNIQUE INDEX ON s.t (n);
+UPDATE s.t SET n = 5 WHERE n = 2;
+DELETE FROM s.t WHERE n = 4;
+SELECT id FROM s.t WHERE n IN (1, 2, 4, 5) ORDER BY 1;
+COMMIT;
+SELECT id FROM s.t WHERE n IN (1, 2, 4, 5) ORDER BY 1;
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+UPDATE s.t SET n = 0;
+ROLLBACK;
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+SELECT 1;
+CREATE UNIQUE INDEX ON s.t ((n % 2));
+ROLLBACK;
 
 -- Materialized views without rows, as pg_dump restores them.
 CREATE MATERIALIZED VIEW lower_view AS SELECT id FROM s.t WITH NO DATA;

@@ -312,6 +312,9 @@ impl<'a> Wanted<'a> {
             let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
             self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
         }
+        if words.contains("pg_show_all_settings") {
+            self.texts.push("pg_settings".to_owned());
+        }
         let standard = words.contains(INFORMATION_SCHEMA);
         for word in &words {
             let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];

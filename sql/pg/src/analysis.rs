@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, MatchKind, MergeClause, Params, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{ColumnRef, Node, RowExpr};
 use rupg_types::{Value, oid};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     privileges, row_security,
     statement::Statement,
     system, tree, unread,
-    walk::{each_query, visit},
+    walk::{each_node, each_query, visit},
 };
 
 /// A statement and its names, with what it reads of system tables.
@@ -49,6 +49,36 @@ fn check_rules(node: &mut Node, here: &Here<'_>) -> Result<()> {
     inner.into_iter().try_for_each(|inner| check_rules(inner, here))
 }
 
+/// The analyser casts a subquery's whole row to a row type only as `ROW(name.*)`. Writes that where `error` points; `false` for another error.
+fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
+    let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
+    let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
+    let is_there = |location: i32| usize::try_from(location) == Ok(place);
+    each_node(statement, &mut |node| {
+        let row = match node {
+            Node::TypeCast(cast) if is_there(cast.location) => cast.arg.as_mut(),
+            Node::FuncCall(call) => call
+                .args
+                .iter_mut()
+                .flatten()
+                .find(|arg| matches!(arg, Node::ColumnRef(name) if is_there(name.location))),
+            _ => None,
+        };
+        if let Some(row) = row
+            && let Node::ColumnRef(name) = row
+            && let [table] | [table, Some(Node::A_Star(_))] = &name.fields[..]
+        {
+            let all = ColumnRef {
+                fields: vec![table.clone(), Some(Node::A_Star(Default::default()))],
+                location: name.location,
+            };
+            let (location, args) = (name.location, vec![Some(Node::ColumnRef(Box::new(all)))]);
+            (*row, found) = (Node::RowExpr(Box::new(RowExpr { args, location, ..RowExpr::default() })), true);
+        }
+    });
+    found
+}
+
 /// What rules make of a statement, and the error of COPY for it.
 type Ruled = (Vec<(Statement, bool)>, Option<Error>);
 
@@ -74,6 +104,7 @@ impl Statement {
                 Self::analysed(parsed, &names, facts, declared, |here| rupg_analyze::analyze(&node, here, &parameters));
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
+                _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ => {
                     let fails =
                         |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters).err();

@@ -111,11 +111,14 @@ impl Names {
         kernel(&Call { session: &here, args: row.argtypes, ret: row.rettype, variadic: false, want: None }, arguments)
     }
 
-    /// The defaults of a function's arguments, with commas between.
-    pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<ShownExpression>> {
-        let made = self.catalog().function(function).and_then(|known| known.argdefaults.as_deref());
-        let stored = made.or_else(|| builtin::proc_by_oid(function)?.argdefaults);
-        stored.map(|stored| self.shown_expression(stored, 0, schemas)).transpose()
+    /// The defaults of a function's arguments, with commas between. `None` for an oid of anything else.
+    pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<String>> {
+        let made = self.catalog().function(function).map(|known| known.argtypes.len().max(known.allargtypes.len()));
+        let own = || builtin::proc_by_oid(function).map(|row| row.allargtypes.unwrap_or(row.argtypes).len());
+        let Some(count) = made.or_else(own) else { return Ok(None) };
+        let defaults =
+            (1..=count as i32).filter_map(|number| self.default_of_argument(function, number, schemas).transpose());
+        Ok(Some(defaults.collect::<Result<Vec<_>>>()?.join(", ")))
     }
 
     /// What DEFAULT and GENERATED of a relation's columns say, with the columns' places among the visible ones, from 1.
@@ -261,6 +264,17 @@ impl Names {
     pub fn options_of_view(&self, id: u32) -> Vec<String> {
         let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
         view.map(|view| view.options.clone()).unwrap_or_default()
+    }
+
+    /// `attnum` and name of the columns of a view or of a composite type.
+    pub fn column_names(&self, id: u32) -> Vec<(u32, String)> {
+        let room = oids::of_object(id);
+        let columns = self.catalog().relations().filter(|own| room.contains(&own.oid)).flat_map(|own| &own.columns);
+        (1..)
+            .zip(columns)
+            .filter(|(_, column)| !column.dropped)
+            .map(|(number, column)| (number, column.name.clone()))
+            .collect()
     }
 
     /// Names, types and type modifiers of the columns of a view; none for another object.

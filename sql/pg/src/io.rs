@@ -148,6 +148,13 @@ impl Names {
     pub fn input(&self, oid: u32, text: &str, facts: &Facts) -> Result<Value> {
         rupg_func::input(oid, text, -1, &Here::naming(facts, self))
     }
+    /// The binary form of a value whose type is known here: a row with the rows of tables in it.
+    pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
+        types::use_names(self);
+        let mut out = Vec::new();
+        rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
+        Ok(out)
+    }
     /// The text of a value whose type, or what it names, is known here: rows of tables and views, `regclass` and its kin.
     pub fn output(&self, oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
         if value.is_null() {

@@ -9,13 +9,14 @@ use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Column, FIRST_NORMAL_OID, NewRelation};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::{self, Named};
-use rupg_sql::nodes::{Alias, Node, RangeVar};
+use rupg_sql::nodes::{Alias, Node, RangeSubselect};
 
 use rupg_types::Value;
 
 use crate::{
     Names,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, OWNER, PG_CATALOG, is_system},
+    parsed::parse,
     relations::{self, SystemRelation},
     statement::Statement,
     views,
@@ -103,27 +104,27 @@ fn table_oids(query: &mut Query) {
     }
 }
 
-/// Puts `pg_settings` in the place of the function behind that view.
-fn settings_for_function(node: &mut Node) {
-    const FUNCTION: &str = "pg_show_all_settings";
+/// Functions in FROM whose rows or columns the engine has otherwise, each with the query that takes its place.
+const AS_QUERIES: [(&str, &str); 3] = [
+    ("pg_show_all_settings", "TABLE pg_catalog.pg_settings"),
+    ("pg_available_extensions", "SELECT name, default_version, comment FROM pg_catalog.pg_available_extensions"),
+    (
+        "pg_available_extension_versions",
+        "SELECT name, version, superuser, trusted, relocatable, schema, requires, comment FROM pg_catalog.pg_available_extension_versions",
+    ),
+];
+
+fn query_for_function(node: &mut Node) {
     if let Node::RangeFunction(from) = node
         && let [Some(Node::List(call))] = &from.functions[..]
         && let Some(Some(Node::FuncCall(call))) = call.first()
-        && matches!(call.funcname.last(), Some(Some(Node::String(name))) if &**name == FUNCTION)
-        && !from.ordinality
+        && let (Some(Some(Node::String(called))), false) = (call.funcname.last(), from.ordinality)
+        && let Some((name, query)) = AS_QUERIES.into_iter().find(|(name, _)| *name == &**called)
     {
-        let alias = from
-            .alias
-            .take()
-            .unwrap_or_else(|| Box::new(Alias { aliasname: Some(FUNCTION.into()), ..Alias::default() }));
-        let (schemaname, relname) = (Some("pg_catalog".into()), Some("pg_settings".into()));
-        *node = Node::RangeVar(Box::new(RangeVar {
-            schemaname,
-            relname,
-            alias: Some(alias),
-            inh: true,
-            ..RangeVar::default()
-        }));
+        let alias =
+            from.alias.take().or_else(|| Some(Box::new(Alias { aliasname: Some(name.into()), ..Alias::default() })));
+        let subquery = parse(query).ok().and_then(|mut all| Some(all.pop()?.node));
+        *node = Node::RangeSubselect(Box::new(RangeSubselect { subquery, alias, lateral: false }));
     }
 }
 
@@ -135,7 +136,7 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Na
             queries.extend(query.ctename.as_deref().map(str::to_owned));
         }
     });
-    each_node(node, &mut settings_for_function);
+    each_node(node, &mut query_for_function);
     let mut found = BTreeSet::new();
     each_node(node, &mut |node| match node {
         Node::RangeVar(relation) => {

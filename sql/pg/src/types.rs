@@ -133,6 +133,12 @@ pub fn all() -> impl Iterator<Item = &'static TypeRow> {
     builtin::types().iter().filter(|row| row.kind != b'c' && !fifteen::later_type(row.oid))
 }
 
+/// The oid of the row type that the crates behind the door have for a system relation with this oid and name.
+pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
+    let oid = rupg_pgcatalog::catalog(name)?.rowtype_oid;
+    builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
+}
+
 /// Has this thread know a type. The change from a statement's types to all learned types costs time for each of them.
 fn use_learned_for(oid: u32) {
     if oid >= rupg_catalog::FIRST_NORMAL_OID {

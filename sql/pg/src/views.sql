@@ -40,6 +40,8 @@ CREATE VIEW table_constraints AS
          JOIN pg_namespace n ON n.oid = r.relnamespace
          LEFT JOIN pg_index i ON i.indexrelid = c.conindid
     WHERE c.contype IN ('c', 'f', 'p', 'u') AND r.relkind IN ('r', 'p') AND NOT pg_is_other_temp_schema(n.oid)
+          AND (pg_has_role(r.relowner, 'USAGE') OR has_any_column_privilege(r.oid, 'INSERT, UPDATE, REFERENCES')
+               OR has_table_privilege(r.oid, 'DELETE, TRUNCATE, TRIGGER'))
     UNION ALL
     SELECT current_database()::sql_identifier,
            n.nspname::sql_identifier,
@@ -56,18 +58,19 @@ CREATE VIEW table_constraints AS
          JOIN pg_class r ON r.oid = a.attrelid
          JOIN pg_namespace n ON n.oid = r.relnamespace
     WHERE a.attnotnull AND a.attnum > 0 AND NOT a.attisdropped AND r.relkind IN ('r', 'p')
-          AND NOT pg_is_other_temp_schema(n.oid);
+          AND NOT pg_is_other_temp_schema(n.oid)
+          AND (pg_has_role(r.relowner, 'USAGE') OR has_any_column_privilege(r.oid, 'INSERT, UPDATE, REFERENCES')
+               OR has_table_privilege(r.oid, 'DELETE, TRUNCATE, TRIGGER'));
 
 CREATE VIEW pg_available_extensions AS
-    SELECT extname AS name, extversion AS default_version, extversion AS installed_version,
-           obj_description(oid, 'pg_extension') AS comment
-    FROM pg_extension;
+    SELECT a.name, a.default_version, e.extversion AS installed_version, a.comment
+    FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
 
 CREATE VIEW pg_available_extension_versions AS
-    SELECT e.extname AS name, e.extversion AS version, true AS installed, true AS superuser, true AS trusted,
-           e.extrelocatable AS relocatable, n.nspname AS schema, NULL::name[] AS requires,
-           obj_description(e.oid, 'pg_extension') AS comment
-    FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace;
+    SELECT a.name, a.default_version AS version, e.oid IS NOT NULL AS installed, true AS superuser, true AS trusted,
+           a.name <> 'plpgsql' AS relocatable, CASE a.name WHEN 'plpgsql' THEN 'pg_catalog'::name END AS schema,
+           NULL::name[] AS requires, a.comment
+    FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
 
 CREATE VIEW pg_timezone_names AS
     SELECT name, abbrev, utc_offset, is_dst FROM pg_timezone_names();

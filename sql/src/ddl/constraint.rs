@@ -12,6 +12,7 @@ use catalog::{
     types::FormatSettings,
 };
 use kv::Txn;
+use proto::Timestamp;
 use sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
 
 use super::{
@@ -28,6 +29,8 @@ pub struct Alone {
     pub single: bool,
     /// If it has begun.
     pub txn: Option<Txn>,
+    /// The snapshot of its later statements, if that is taken already.
+    pub snapshot: Option<Timestamp>,
     /// It is serializable.
     pub serializable: bool,
     /// The session's time zone and styles, and when the transaction began. New values of rows depend on them.

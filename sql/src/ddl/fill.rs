@@ -19,7 +19,7 @@ use catalog::{
 };
 use futures::future::try_join;
 use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
-use proto::KeyRange;
+use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
@@ -72,6 +72,34 @@ pub async fn load(
         gateway.note_garbage(entries).await?;
         (sorted, has_entries) = (next, true);
     }
+}
+
+/// The same at the `snapshot` of the transaction `older`, which can then use its own index.
+///
+/// `false`, and nothing is written, when that snapshot has other entries than `reader`, or the entries do not fit into one run.
+pub async fn load_at(
+    (gateway, reader): (&Gateway, &Txn),
+    (older, snapshot): (&Txn, Timestamp),
+    table: &Table,
+    index: &IndexCodec,
+    backend: &Backend,
+) -> SqlResult<bool> {
+    let mut runs = Vec::new();
+    for txn in [reader, older] {
+        let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
+        let entries = Reading::new(table, index.clone(), txn.scan(options)).next(backend).await?;
+        if entries.bytes() >= SORTED_BYTES {
+            return Ok(false);
+        }
+        // A duplicate is reported by the other way to load.
+        runs.push(entries.sort().ok());
+    }
+    let (Some(then), Some(now)) = (runs.pop().flatten(), runs.pop().flatten()) else { return Ok(false) };
+    if then != now {
+        return Ok(false);
+    }
+    gateway.note_garbage(Garbage::Index(table.storage_id, index.descriptor.id)).await?;
+    Ok(gateway.client().load(snapshot, now, false).await.map(|()| true)?)
 }
 
 /// Rows on their way to be entries.

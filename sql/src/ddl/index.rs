@@ -324,8 +324,14 @@ pub async fn fill_in(
     }
     let reader = alone.reader(gateway, &[table], "an index").await?;
     let entries = (table.storage_id, index.id);
+    let snapshot = alone.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
     let filled = alone.guard.run(async {
         alone.backend.begins_progress("CREATE INDEX", table.id, index.id);
+        if let Some(older @ (_, at)) = alone.txn.as_ref().zip(snapshot)
+            && fill::load_at((gateway, &reader), older, &new, &codec, &alone.backend).await?
+        {
+            return validate::unique(gateway, &new, &index).await.map(|()| at);
+        }
         let has_entries = fill::load((gateway, &reader), &new, codec, &alone.backend).await?;
         // The reader of a single statement began after the lock. An empty index is complete since then.
         let at = if has_entries || !alone.single { gateway.client().timestamp().await? } else { reader.start_ts() };

@@ -8,13 +8,13 @@ use std::{
 use catalog::{
     CatalogSnapshot, Sequence, Table,
     error::{SqlError, SqlResult, SqlState},
-    expression,
+    expression, learned,
     name::quoted,
     names,
     system::oids,
     types::{ColumnType, PgType},
 };
-use pg::{Kind, ObjectKind, Statement, WriteKind};
+use pg::{Kind, Statement, WriteKind};
 
 use crate::{dml::conflict::Arbiters, session::step::Field};
 
@@ -401,15 +401,12 @@ impl RowChange {
 }
 
 fn fields(columns: Vec<pg::Column>, plan: &RowPlan) -> SqlResult<Vec<Field>> {
-    // Clients know no type of a view's rows either.
-    let is_views = |oid: u32| {
-        let object = pg::oids::object_of(oid).and_then(|id| plan.catalog.object(id));
-        object.is_some_and(|object| object.kind == ObjectKind::View)
-    };
+    // Clients know no type of a view's rows either, and no composite type with a table's row in it.
+    let is_known = |oid: u32| pg::oids::object_of(oid).is_none() || learned::row(oid).is_some();
     let field = |column: pg::Column| {
         // The type of a table's rows is known by no other name.
         let row = if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD };
-        let known = PgType::from_oid(column.oid).filter(|_| !is_views(column.oid));
+        let known = PgType::from_oid(column.oid).filter(|_| is_known(column.oid));
         let pg_type = known.or_else(|| PgType::from_oid(row)).ok_or_else(refused)?;
         let field = Field::computed(column.name, ColumnType { pg_type, type_mod: column.type_mod });
         let origin = column.origin.and_then(|(oid, at)| {

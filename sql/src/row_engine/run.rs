@@ -453,7 +453,7 @@ pub fn shown(plan: &RowPlan, count: usize, rows: Vec<Vec<Value>>, facts: &pg::Fa
                 value if pg_type.is_shown() && !value.is_null() => {
                     let own = types.get(at).copied().unwrap_or(oid);
                     let text = names.output(own, &value, facts)?.unwrap_or_default();
-                    Datum::shown(&pg::io::send(own, &value)?, &text)
+                    Datum::shown(&names.send(own, &value)?, &text)
                 }
                 value => values::datum(value, field.column_type)?,
             });

@@ -563,8 +563,11 @@ impl Session {
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
         let serializable = self.isolation()? == Isolation::Serializable;
+        let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
+            && !self.open(false)?.unread;
         let alone = Alone {
             single,
+            snapshot: txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken()),
             txn,
             serializable,
             settings: FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() },

@@ -256,16 +256,13 @@ impl CatalogSnapshot {
         if let Some(table) = id_of(relation.oid).and_then(|id| self.by_id(id)) {
             return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();
         }
-        let names: Vec<String> =
-            match (object_of(relation.oid), pg::relations::all().iter().find(|known| known.oid == relation.oid)) {
-                (Some(view), _) => names::about(view, self)
-                    .iter()
-                    .flat_map(|names| names.columns_of_view(view))
-                    .map(|(name, ..)| name)
-                    .collect(),
-                (None, Some(system)) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
-                (None, None) => ["last_value", "log_cnt", "is_called"].map(str::to_owned).to_vec(),
-            };
+        if let Some(id) = object_of(relation.oid) {
+            return names::about(id, self).iter().flat_map(|names| names.column_names(id)).collect();
+        }
+        let names: Vec<String> = match pg::relations::all().iter().find(|known| known.oid == relation.oid) {
+            Some(system) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
+            None => ["last_value", "log_cnt", "is_called"].map(str::to_owned).to_vec(),
+        };
         (1..).zip(names).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! System tables whose rows the crate `pg` knows, and those of things that FlareDB does not have.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use pg::{ObjectKind, Value};
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Those with PostgreSQL's own rows, and rows of objects that users have made.
-const KNOWN: [&str; 18] = [
+const KNOWN: [&str; 17] = [
     "pg_aggregate",
     "pg_am",
     "pg_amop",
@@ -30,7 +30,6 @@ const KNOWN: [&str; 18] = [
     "pg_ts_dict",
     "pg_ts_parser",
     "pg_ts_template",
-    "pg_type",
 ];
 
 /// There is nothing that would be a row of theirs.
@@ -90,14 +89,10 @@ const ROUTINES_AND_TYPES: [ObjectKind; 4] =
     [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
-    let (mut groups, kinds) = match name {
-        "pg_type" => {
-            let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
-            (names::groups(tables.into_iter(), snapshot)?, &[ObjectKind::Type, ObjectKind::View][..])
-        }
-        "pg_am" | "pg_language" | "pg_conversion" => (Vec::new(), &[][..]),
-        _ => (Vec::new(), &ROUTINES_AND_TYPES[..]),
-    };
+    let (mut groups, kinds) = (
+        Vec::new(),
+        if matches!(name, "pg_am" | "pg_language" | "pg_conversion") { &[][..] } else { &ROUTINES_AND_TYPES },
+    );
     for kind in kinds {
         groups.extend(names::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
     }

@@ -7,7 +7,7 @@ use pg::{Address, ObjectKind, Shown, ShownIndex, Value};
 use super::{
     PG_CATALOG, inquiry,
     made::{self, Description},
-    oids,
+    oids, pg_type,
 };
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor,
@@ -185,6 +185,9 @@ fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     // With the modifier -1 the names `character` and `bit` would mean a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
+        (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {
+            if own.schema == PG_CATALOG { own.name.to_owned() } else { format!("{}.{}", own.schema, own.name) }
+        }
         (Some(known), None) => known.sql_name().to_owned(),
         (_, type_mod) => pg::io::shown_with(oid, type_mod.unwrap_or(NO_TYPE_MOD)),
     })
@@ -414,7 +417,7 @@ impl Names {
     /// `pg_get_expr` of [`expression_of`] this oid.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
         if let Some(shown) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
-            return Ok(Datum::text(if pretty { shown.pretty } else { shown.plain }));
+            return Ok(Datum::text(shown));
         }
         let definition = self.constraint(&[Datum::Oid(oid), Datum::Bool(pretty)])?;
         let condition = text(&definition).strip_prefix("CHECK (").and_then(|rest| rest.rsplit_once(')'));
@@ -431,7 +434,7 @@ impl Names {
 
     /// `pg_get_ruledef`, also of the rule by which a view is its query.
     fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
-        let object = number(&arguments[0]).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let object = number(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
             return shown(&self.0, Shown::Rule, arguments);
         };

@@ -91,6 +91,10 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
     let asked = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
     let Some(found) = found else { return Ok(None) };
+    if (class, found.class) == (Class::Table, Class::Type) {
+        // No privilege can be granted on the relation of a composite type.
+        return Ok(Some(catalog.acts_as(role, catalog.protection(&found).owner)));
+    }
     let has = |held: Held| held.privileges & asked.privileges != 0 || held.options & asked.options != 0;
     let has_column = |number: u32| has(catalog.held_on_column(role, &found, number));
     Ok(match (word, &rest[1]) {

@@ -42,6 +42,7 @@ mod pg_shdepend;
 mod pg_shdescription;
 mod pg_tablespace;
 mod pg_trigger;
+mod pg_type;
 pub mod privileges;
 pub mod table;
 
@@ -85,6 +86,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_shdescription", pg_shdescription::rows),
     ("pg_tablespace", pg_tablespace::rows),
     ("pg_trigger", pg_trigger::rows),
+    ("pg_type", pg_type::rows),
 ];
 
 /// A system table that is made of the snapshot alone; `None` for any other.

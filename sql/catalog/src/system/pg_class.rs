@@ -7,7 +7,7 @@ use pg::Value;
 use super::{
     PG_CATALOG,
     indexes::{self},
-    made, oids,
+    made, oids, pg_type,
     table::{SystemTable, int2, int4, oid, text, truth},
 };
 use crate::{
@@ -93,7 +93,7 @@ impl Relation<'_> {
 
 fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
     let partition = relation.family.and_then(|family| family.partition.as_ref());
-    let has_type = matches!(relation.kind, "r" | "p" | "v" | "m") && relation.oid >= oids::of(0);
+    let has_type = matches!(relation.kind, "r" | "p" | "v" | "m");
     rows.push(&[
         ("oid", oid(relation.oid)),
         ("relname", text(relation.name)),
@@ -150,6 +150,7 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
                 ..Relation::default()
             },
         );
+        rows.amend(&[("reltype", oid(pg_type::row_type(relation)))]);
     }
     rows.into_rows()
 });

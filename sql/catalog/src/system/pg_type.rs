@@ -1,0 +1,52 @@
+//! `pg_type`: PostgreSQL's types, users' types, and the row type of each relation.
+
+use std::collections::BTreeSet;
+
+use pg::{ObjectKind, Value, relations::SystemRelation};
+
+use super::{PG_CATALOG, builtin, oids, table::SystemTable};
+use crate::{CatalogSnapshot, error::SqlResult, names};
+
+/// The row type of a system relation that the crate `pg` has none for has this plus the relation's oid.
+const FIRST_ROW_TYPE: u32 = 900_000;
+/// `pg_type.oid` of the rows of `pg_class`.
+const CLASS_ROW: u32 = 83;
+
+/// `pg_class.reltype` of one of PostgreSQL's own relations.
+pub fn row_type(relation: &SystemRelation) -> u32 {
+    pg::types::row_type_of(relation.oid, relation.name).unwrap_or(FIRST_ROW_TYPE + relation.oid)
+}
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
+    rows.extend(own_rows(&rows)?);
+    let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
+    let mut groups = names::groups(tables.into_iter(), snapshot)?;
+    for kind in [ObjectKind::Type, ObjectKind::View] {
+        groups.extend(names::groups(snapshot.of_kind(kind).map(|object| object.id), snapshot)?);
+    }
+    rows.extend(builtin::rows_of(&groups, &rows, "pg_type")?);
+    Ok(rows)
+}
+
+/// The crate `pg` has the row types of a later version's relations.
+fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
+    let [name, namespace, relation, element, array] =
+        ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));
+    let (mut rows, number) = (builtin::own_rows(table, "pg_type")?, |value: &Value| value.as_oid().unwrap_or(0));
+    let kept = BTreeSet::from_iter(pg::relations::all().iter().map(row_type));
+    let later = rows.iter().filter(|row| number(&row[relation]) != 0).map(|row| number(&row[0]));
+    let later = BTreeSet::from_iter(later.filter(|oid| !kept.contains(oid)));
+    rows.retain(|row| !later.contains(&number(&row[0])) && !later.contains(&number(&row[element])));
+    let Some(model) = rows.iter().find(|row| number(&row[0]) == CLASS_ROW).cloned() else { return Ok(rows) };
+    for own in pg::relations::all().iter().filter(|own| row_type(own) >= FIRST_ROW_TYPE) {
+        let mut row = model.clone();
+        row[name] = Value::text(own.name);
+        let schema = oids::namespace(own.schema).unwrap_or(0);
+        for (at, oid) in [(0, row_type(own)), (namespace, schema), (relation, own.oid), (array, 0)] {
+            row[at] = Value::Oid(oid);
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}
