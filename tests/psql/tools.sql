@@ -42,7 +42,7 @@ SELECT ''::oidvector AS oids, ''::int2vector AS numbers \gset
 SELECT length(:'oids'), length(:'numbers');
 SELECT lanname, proname FROM pg_language JOIN pg_proc p ON p.oid = lanplcallfoid;
 SELECT setting FROM pg_show_all_settings() WHERE name = 'standard_conforming_strings';
-SELECT e.* FROM pg_available_extensions() e (name, version, comment) JOIN pg_available_extension_versions USING (name) WHERE name = 'hstore';
+SELECT e.* FROM pg_available_extensions() e (name, version, comment) JOIN pg_available_extension_versions USING (name, version) WHERE name = 'hstore';
 SELECT count(*) FROM pg_class c LEFT JOIN pg_type t ON (t.oid, typrelid) = (reltype, c.oid) WHERE relkind IN ('r', 'v') AND t.oid IS NULL;
 CREATE TYPE s.nest AS (inside s.t);
 SELECT has_column_privilege('s.nest'::regclass, 'inside', 'SELECT');
@@ -85,6 +85,20 @@ DROP TRIGGER named ON s.t;
 CREATE FUNCTION names() RETURNS TABLE (name text) LANGUAGE sql SET search_path = s, public AS 'SELECT name FROM t ORDER BY name';
 SELECT * FROM names();
 SELECT pg_get_functiondef('names'::regproc);
+
+-- Names that are known only when the statement runs.
+CREATE SEQUENCE s.apart;
+SELECT relname, setval(oid, 10) FROM pg_class WHERE relkind = 'S' ORDER BY 1;
+PREPARE draw (text) AS SELECT nextval(pg_get_serial_sequence($1, 'id'));
+EXECUTE draw ('loose');
+CREATE TYPE mood AS ENUM ('calm');
+CREATE TABLE watched (id int);
+CREATE TRIGGER watch BEFORE INSERT ON watched FOR EACH ROW EXECUTE FUNCTION tell();
+CREATE TABLE scripts (id int, body text);
+INSERT INTO scripts VALUES (1, 'SELECT s.greet(1)'), (2, 'SELECT count(*) FROM s.w'), (3, 'SELECT ''calm''::mood'), (4, 'SELECT nextval(''s.apart'')'),
+  (5, 'SELECT count(*) > 0 FROM information_schema.tables'), (6, 'INSERT INTO watched VALUES (6) RETURNING id'), (7, 'SELECT ''s.sums''::regclass');
+CREATE FUNCTION run(body text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE found text; BEGIN EXECUTE body INTO found; RETURN found; END $$;
+SELECT run(body) FROM (TABLE scripts ORDER BY id) ordered;
 
 -- Locks.
 DO $$ BEGIN LOCK TABLE s.t IN EXCLUSIVE MODE; END $$;

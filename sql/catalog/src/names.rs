@@ -42,6 +42,16 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
     }
 }
 
+/// `nextval` or its kin gets its sequence from something else than one string.
+fn computes_sequence(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let arguments = ["nextval", "currval", "setval"].iter().flat_map(|name| text.split(name).skip(1));
+    arguments.filter_map(|rest| rest.trim_start().strip_prefix('(')).any(|argument| {
+        let behind = argument.trim_start().strip_prefix('\'').and_then(|rest| rest.split_once('\''));
+        behind.is_none_or(|(_, behind)| !behind.trim_start().starts_with([')', ',', ':']))
+    })
+}
+
 /// What is wanted of a catalog.
 struct Wanted<'a> {
     snapshot: &'a CatalogSnapshot,
@@ -84,6 +94,25 @@ pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
     let mut wanted = Wanted::new(sql, snapshot);
     wanted.follow();
     wanted.tables.into_keys().collect()
+}
+
+/// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.
+pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
+    let mut wanted = Wanted::new(dynamic, snapshot);
+    wanted.follow();
+    let in_quotes = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    let objects = wanted.objects.values().map(|object| match object.kind {
+        ObjectKind::Trigger | ObjectKind::Rule => "\"insert\"".to_owned(),
+        _ => in_quotes(&object.name),
+    });
+    let sequences = wanted.sequences.iter().filter_map(|id| snapshot.sequence(*id)).filter(|own| own.owner.is_none());
+    let system = wanted
+        .system
+        .iter()
+        .filter(|(schema, name)| pg::relations::named(schema, name).is_some() || *schema == cluster::FLAREDB);
+    let system = system.map(|(schema, name)| format!("{schema}.{}", in_quotes(name)));
+    let speaks = wanted.speaks.then(|| "::regclass".to_owned());
+    objects.chain(sequences.map(|own| in_quotes(&own.name))).chain(system).chain(speaks).collect()
 }
 
 /// What the names of an object mean, itself included.
@@ -311,6 +340,9 @@ impl<'a> Wanted<'a> {
         if words.contains(cluster::FLAREDB) {
             let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
             self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+        }
+        if ["nextval", "currval", "setval"].iter().any(|word| words.contains(*word)) && computes_sequence(text) {
+            self.sequences.extend(snapshot.sequences().map(|sequence| sequence.id));
         }
         if words.contains("pg_show_all_settings") {
             self.texts.push("pg_settings".to_owned());

@@ -56,6 +56,11 @@ fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     let is_there = |location: i32| usize::try_from(location) == Ok(place);
     each_node(statement, &mut |node| {
         let row = match node {
+            // The column keeps its name.
+            Node::ResTarget(target) if matches!(&target.val, Some(Node::TypeCast(cast)) if is_there(cast.location)) => {
+                target.name.get_or_insert_with(|| rupg_analyze::figure_colname(target.val.as_ref()).into());
+                None
+            }
             Node::TypeCast(cast) if is_there(cast.location) => cast.arg.as_mut(),
             Node::FuncCall(call) => call
                 .args

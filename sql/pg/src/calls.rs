@@ -160,7 +160,16 @@ impl Spi for Calls<'_, '_> {
         names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default()
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
-        self.run(self.statement(plan.query())?, parameters)
+        let (rows, count) = self.run(self.statement(plan.query())?, parameters)?;
+        // The interpreter computes the text of EXECUTE through this call, and does not say what the text is for.
+        if let ([row], true) = (&rows[..], self.here.calls().is_dynamic.get())
+            && let [Value::Text(text)] = &row[..]
+            && is_query(text)
+            && let Some(names) = self.host().names_for(text)?
+        {
+            self.here.rename(&names);
+        }
+        Ok((rows, count))
     }
     fn cursor_exists(&self, name: &str) -> bool {
         self.cursors.lock().statement(name).is_ok()
@@ -248,6 +257,17 @@ impl Calls<'_, '_> {
             *self.failed.borrow_mut() = Some(error);
         }
     }
+}
+
+/// The text begins like a statement that the interpreter analyses itself. The session reads any other statement.
+fn is_query(text: &str) -> bool {
+    use token::{CALL, DELETE_P, INSERT, MERGE, SELECT, TABLE, UPDATE, VALUES, WITH};
+    let mut lexer = Lexer::new(text);
+    let first =
+        std::iter::from_fn(|| lexer.next_token().ok()).find(|first| Some(first.kind) != rupg_sql::character(b'('));
+    first.is_some_and(|first| {
+        matches!(first.kind, CALL | DELETE_P | INSERT | MERGE | SELECT | TABLE | UPDATE | VALUES | WITH)
+    })
 }
 
 /// The statements of a function in SQL. `RETURN x` becomes `SELECT x`, because only a statement lists the privileges that it needs.

@@ -91,7 +91,7 @@ impl Parsed {
         let Node::DropStmt(drop) = &self.node else { return None };
         let classes = [Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence];
         let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);
-        let name = |name: &Node| if let Node::List(parts) = name { Some(crate::domains::name_of(parts)) } else { None };
+        let name = |name: &Node| if let Node::List(parts) = name { Some(crate::parsed::name_of(parts)) } else { None };
         Some(Dropping {
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
             if_exists: drop.missing_ok,
@@ -125,6 +125,17 @@ impl Names {
     /// The addresses of the object with this id. An operator class has its family, and an operator may have its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
         addresses(self.catalog(), |own| own == id)
+    }
+
+    /// The operators over this function that a text has as tokens.
+    pub fn operators_in(&self, text: &str, function: u32) -> Vec<Address> {
+        let mut lexer = rupg_sql::Lexer::new(text);
+        let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));
+        let said = Vec::from_iter(tokens.map(|token| text[token.start..token.end].replace("!=", "<>")));
+        let own = self.catalog().operators().filter(|row| row.code == function);
+        own.filter(|row| said.contains(&row.name.replace("!=", "<>")))
+            .map(|row| Address::new(PG_OPERATOR, row.oid))
+            .collect()
     }
 
     /// What the object with this id and its parts depend on. A table's column has its place among the visible columns, from 1.

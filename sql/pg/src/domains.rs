@@ -13,7 +13,7 @@ use crate::{
     Facts, Names, Shown, TableName,
     here::Here,
     oids,
-    parsed::{not_yet, parse, quoted},
+    parsed::{name_of, not_yet, parse, quoted},
 };
 
 /// What ALTER DOMAIN does.
@@ -89,15 +89,6 @@ impl AlterDomain {
         };
         Ok(Some(AlterDomain { name: name_of(name), change }))
     }
-}
-
-pub(crate) fn name_of(parts: &[Option<Node>]) -> TableName {
-    let mut parts = parts
-        .iter()
-        .rev()
-        .filter_map(|part| if let Some(Node::String(part)) = part { Some(part.to_string()) } else { None });
-    let name = parts.next().unwrap_or_default();
-    (parts.next(), name)
 }
 
 impl Names {

@@ -55,6 +55,8 @@ pub trait Host: Send + Sync {
     fn notice(&self, notice: Error);
     /// Runs a statement of a function.
     fn execute(&self, statement: Statement, parameters: Vec<Value>, scope: TriggerScope) -> Result<Done>;
+    /// What names mean once they cover a text that EXECUTE may run. `None` when they have covered it before.
+    fn names_for(&self, text: &str) -> Result<Option<Arc<Names>>>;
     /// The triggers that the statement runs in.
     fn trigger_scope(&self) -> TriggerScope;
     /// The cursors that functions have opened.
@@ -86,6 +88,9 @@ fn refused<T>(what: &str) -> Result<T> {
 impl Host for NoHost {
     fn authority(&self) -> Option<Arc<dyn Authority>> {
         None
+    }
+    fn names_for(&self, _: &str) -> Result<Option<Arc<Names>>> {
+        Ok(None)
     }
     fn enter_function(&self, _: &[String], _: Option<u32>) -> Result<()> {
         Ok(())

@@ -144,6 +144,16 @@ pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, S
     (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
 }
 
+/// The same for a name that the grammar gives as a list.
+pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
+    let mut parts = parts
+        .iter()
+        .rev()
+        .filter_map(|part| if let Some(Node::String(part)) = part { Some(part.to_string()) } else { None });
+    let name = parts.next().unwrap_or_default();
+    (parts.next(), name)
+}
+
 /// 0A000.
 pub(crate) fn not_yet(what: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))

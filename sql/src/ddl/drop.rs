@@ -149,6 +149,10 @@ pub async fn run(
                 narrowed.insert(table.id);
                 (Step::Columns, place)
             }
+            // The other operators are made anew without this one, while their types are still there.
+            Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
+                (Step::Parts, place)
+            }
             Entity::Object(object) if is_part(address) || !is_needed_by_tables(object) => (Step::Parts, place),
             Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (Step::Others, place),
             _ => (Step::Parts, place),

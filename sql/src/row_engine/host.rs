@@ -9,6 +9,7 @@ use catalog::{
     CatalogSnapshot, Sequence,
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, outside},
+    names,
     system::{functions, table::SystemTable},
     types::{Datum, PgType, values},
 };
@@ -36,7 +37,7 @@ pub struct SessionHost {
     /// To the session's task, which runs what functions ask for.
     pub ask: mpsc::UnboundedSender<Ask>,
     /// The client's statement.
-    pub within: Within,
+    pub within: Mutex<Within>,
     /// The cursors of functions.
     pub cursors: SharedCursors,
     /// The statement is CALL or DO outside of a transaction block.
@@ -46,7 +47,7 @@ pub struct SessionHost {
 /// Where a statement of a function runs.
 #[derive(Clone, Debug)]
 pub struct Within {
-    /// The client's statement.
+    /// The client's statement. Behind it stand the names that its dynamic statements have needed.
     pub sql: Arc<str>,
     /// How many statements of functions are around it.
     pub depth: usize,
@@ -141,6 +142,9 @@ pub trait Caller: Send {
 }
 
 impl SessionHost {
+    fn within(&self) -> Within {
+        self.within.lock().clone()
+    }
     fn wait<T>(&self, ask: impl FnOnce(Reply<T>) -> Ask) -> pg::Result<T> {
         let given_up = || pg::Error::new(pg::SqlState::QUERY_CANCELED, "canceling statement due to user request");
         let (reply, answer) = oneshot::channel();
@@ -220,11 +224,21 @@ impl pg::Host for SessionHost {
         parameters: Vec<pg::Value>,
         triggers: TriggerScope,
     ) -> pg::Result<pg::Done> {
-        let (statement, within) = (Box::new(statement), Within { triggers, ..self.within.clone() });
+        let (statement, within) = (Box::new(statement), Within { triggers, ..self.within() });
         self.wait(|reply| Ask::Execute { statement, parameters, within, reply })
     }
+    fn names_for(&self, text: &str) -> pg::Result<Option<Arc<pg::Names>>> {
+        let (catalog, mut within) = (Arc::clone(&self.catalog.lock()), self.within.lock());
+        let mut needed = names::needed_by(text, &catalog);
+        needed.retain(|name| !within.sql.contains(name));
+        if needed.is_empty() {
+            return Ok(None);
+        }
+        within.sql = format!("{}\n{}", within.sql, needed.join(" ")).into();
+        names::of(&within.sql, &catalog).map(Some).map_err(outside)
+    }
     fn trigger_scope(&self) -> TriggerScope {
-        self.within.triggers.clone()
+        self.within.lock().triggers.clone()
     }
     fn cursors(&self) -> SharedCursors {
         self.cursors.clone()
@@ -233,10 +247,10 @@ impl pg::Host for SessionHost {
         if !self.may_commit {
             return Err(pg::host::invalid_termination());
         }
-        self.wait(|reply| Ask::EndTransaction { commit, chain, within: self.within.clone(), reply })
+        self.wait(|reply| Ask::EndTransaction { commit, chain, within: self.within(), reply })
     }
     fn utility(&self, text: &str) -> pg::Result<pg::Done> {
-        let (text, within) = (text.to_owned(), self.within.clone());
+        let (text, within) = (text.to_owned(), self.within());
         self.wait(|reply| Ask::Utility { text, within, reply })
     }
     fn call(&self, name: &str, types: &[u32], arguments: &[pg::Value], gives: u32) -> pg::Result<pg::Value> {

@@ -198,7 +198,7 @@ impl<'s> Run<'s> {
             backend: Arc::clone(backend),
             stopped: Arc::clone(&stopped),
             ask,
-            within: within.clone(),
+            within: Mutex::new(within.clone()),
             cursors: caller.cursors(),
             may_commit: plan.told.tag.is_some() && !work.eager,
         };

@@ -271,7 +271,7 @@ async fn a_build_that_ends_early_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn an_older_snapshot_is_not_read_by_a_new_index() {
+async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     let local = local();
     let gateway = gateway(&local).await;
     let mut session = connect(&gateway);
@@ -284,6 +284,12 @@ async fn an_older_snapshot_is_not_read_by_a_new_index() {
     }
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
     run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
+    assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
+    for sql in ["ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT k FROM t"] {
+        run(&mut session, sql).await.expect(sql);
+    }
+    run(&mut connect(&gateway), "UPDATE t SET v = 8").await.expect("a change behind the snapshot");
+    run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
     // PostgreSQL finds the row; to find none would be wrong.
     let refused = run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect_err("the entry is younger");
     assert_eq!(refused.sqlstate, SqlState::SERIALIZATION_FAILURE);
@@ -291,7 +297,7 @@ async fn an_older_snapshot_is_not_read_by_a_new_index() {
     for sql in ["BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE INDEX t_v ON t (v)"] {
         run(&mut session, sql).await.expect(sql);
     }
-    assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("a row"), Some(1));
+    assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 8").await.expect("a row"), Some(1));
 }
 
 /// A gateway may die between the commit of a change and its publication. The commit has left the table's lock.

@@ -61,7 +61,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
             }
             _ => dependent,
         };
-        rows.add(dependent, kind, meant(catalog, object, referenced));
+        rows.add(dependent, kind, meant(catalog, object, names, referenced));
     }
     if let (ObjectKind::Query, Some(table)) = (object.kind, object.rule_of) {
         rows.add(rule, Internal, [Address::relation(oids::of(table))]);
@@ -73,7 +73,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
 }
 
 /// What an address of the crate `pg` means in the catalog.
-fn meant(catalog: &CatalogSnapshot, user: &Object, referenced: Address) -> Vec<Address> {
+fn meant(catalog: &CatalogSnapshot, user: &Object, names: &Names, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
         table.and_then(|table| Some((table, table.visible().nth((referenced.column as usize).checked_sub(1)?)?.0)));
@@ -82,11 +82,10 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, referenced: Address) -> Vec<A
         (_, Some((table, at)), _) => vec![table.column_address(at)],
         // The crate `pg` has the function behind an operator in the operator's place.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
-            let is_said = |called: &Object| user.statements.iter().any(|text| may_call(text, called));
             let operators =
-                catalog.users_of(function.id).filter(|own| own.kind == ObjectKind::Operator && is_said(own));
-            let operators = Vec::from_iter(operators.flat_map(|own| catalog.addresses(own.id).unwrap_or_default()));
-            (operators.is_empty() || is_said(function)).then_some(referenced).into_iter().chain(operators).collect()
+                Vec::from_iter(user.statements.iter().flat_map(|text| names.operators_in(text, referenced.oid)));
+            let is_called = operators.is_empty() || user.statements.iter().any(|text| may_call(text, function));
+            is_called.then_some(referenced).into_iter().chain(operators).collect()
         }
         _ => Vec::from_iter(is_droppable(catalog, referenced).then_some(referenced)),
     }
