@@ -100,6 +100,19 @@ INSERT INTO scripts VALUES (1, 'SELECT s.greet(1)'), (2, 'SELECT count(*) FROM s
 CREATE FUNCTION run(body text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE found text; BEGIN EXECUTE body INTO found; RETURN found; END $$;
 SELECT run(body) FROM (TABLE scripts ORDER BY id) ordered;
 
+-- Correlated joins of system tables, as asyncpg and pgAdmin send them.
+SELECT typname, (SELECT array_agg(a.attname || ' ' || n.nspname || '.' || own.typname ORDER BY a.attnum)
+    FROM pg_attribute a JOIN pg_class c ON a.attrelid = c.oid JOIN pg_type own ON own.oid = a.atttypid, pg_namespace n
+    WHERE a.attnum > 0 AND c.reltype = t.oid AND n.oid = own.typnamespace AND c.relnamespace = t.typnamespace)
+  FROM pg_type t WHERE typname IN ('scripts', 'watched', 'mood') ORDER BY 1;
+SELECT count(*) FROM pg_attribute WHERE NOT attisdropped AND NOT EXISTS (SELECT FROM pg_type WHERE oid = atttypid);
+
+-- A chain of volatile queries of WITH, with row locks: the FIFO read of pgmq.
+WITH first AS (SELECT min(id) AS id FROM scripts WHERE clock_timestamp() > '2000-01-01'),
+  taken AS (SELECT scripts.id FROM scripts JOIN first USING (id) FOR UPDATE SKIP LOCKED), numbered AS (SELECT id, row_number() OVER () AS n FROM taken)
+  UPDATE scripts SET body = n FROM numbered WHERE scripts.id = numbered.id RETURNING scripts.id, body;
+WITH drawn AS (SELECT gen_random_uuid() AS id), passed AS (TABLE drawn), a AS (TABLE passed), b AS (TABLE passed) SELECT a.id = b.id FROM a, b;
+
 -- Locks.
 DO $$ BEGIN LOCK TABLE s.t IN EXCLUSIVE MODE; END $$;
 WITH first AS (SELECT min(id) AS id FROM s.t), taken AS (SELECT t.id FROM first JOIN s.t USING (id) FOR UPDATE SKIP LOCKED)

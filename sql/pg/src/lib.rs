@@ -19,7 +19,7 @@
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
-//!   own  sizes  system  once  scans  locators               what FlareDB answers otherwise than they do
+//!   own  sizes  system  once  scans  locators  lookups      what FlareDB answers otherwise than they do
 //!   host  statement  tree  names  types  facts              data
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
@@ -64,6 +64,7 @@ pub mod like;
 mod lists;
 pub mod locators;
 pub mod locks;
+mod lookups;
 pub mod maintenance;
 pub mod materialized;
 pub mod names;

@@ -7,9 +7,11 @@
 //! The engine behind the door puts a copy of such a query wherever it is read. Here it becomes one of the statements that run before
 //! ([`crate::Statement::before`]), as those are that change rows: its rows are kept for all readers.
 
+use std::collections::BTreeMap;
+
 use rupg_analyze::{CteRef, Query, Relation};
 
-use crate::{tree, walk::each_relation};
+use crate::{tree, unread, walk::each_relation};
 
 /// One of them: its name, what it says, and how many places read it.
 struct Read {
@@ -37,7 +39,10 @@ pub(crate) fn keep(query: &mut Query) {
             None => found.push(Read { name: reference.name.clone(), query: Query::clone(inner), places: 1 }),
         }
     });
-    found.retain(|known| known.places > 1);
+    // A reader that is a query of WITH itself was counted with each of its copies.
+    let mut readers = BTreeMap::new();
+    unread::count_readers(query, &mut readers);
+    found.retain(|known| known.places > 1 && readers.get(&known.name) != Some(&1));
     if found.is_empty() {
         return;
     }

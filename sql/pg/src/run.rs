@@ -11,6 +11,7 @@ use crate::{
     calls, fifteen, fold,
     here::Here,
     host::Run,
+    lookups,
     parsed::WriteKind,
     scans::{Scan, Source},
     statement::{Merged, RowCheck, Rows, Statement, Tables, Written, action},
@@ -210,7 +211,9 @@ impl Statement {
     }
 
     fn folded(&self, run: &Run, here: &Here<'_>) -> Result<Plan> {
-        let folded = fold::folded(self.query.clone(), &run.parameters, here)?;
+        let mut query = self.query.clone();
+        lookups::put_in(&mut query);
+        let folded = fold::folded(query, &run.parameters, here)?;
         for clause in clauses(&self.query) {
             fold::folded(clause.clone(), &run.parameters, here)?;
         }

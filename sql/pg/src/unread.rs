@@ -55,7 +55,7 @@ pub(crate) fn keeps_rows(query: &Query) -> bool {
 }
 
 /// How many places read each query of WITH. PostgreSQL computes all of it where it keeps the rows: for several readers or by MATERIALIZED.
-fn count_readers(query: &Query, readers: &mut BTreeMap<String, usize>) {
+pub(crate) fn count_readers(query: &Query, readers: &mut BTreeMap<String, usize>) {
     for relation in &query.relations {
         match (&relation.cte, &relation.subquery) {
             (Some(reference), _) => *readers.entry(reference.name.clone()).or_default() += 1,

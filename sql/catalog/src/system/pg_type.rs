@@ -11,6 +11,10 @@ use crate::{CatalogSnapshot, error::SqlResult, names};
 const FIRST_ROW_TYPE: u32 = 900_000;
 /// `pg_type.oid` of the rows of `pg_class`.
 const CLASS_ROW: u32 = 83;
+/// `pg_type.oid` of an array of those.
+const CLASS_ROWS: u32 = 273;
+/// `pg_type.oid` of `pg_statistic[]`, the type of `pg_statistic_ext_data.stxdexpr`.
+const STATISTIC_ROWS: u32 = 10_028;
 
 /// `pg_class.reltype` of one of PostgreSQL's own relations.
 pub fn row_type(relation: &SystemRelation) -> u32 {
@@ -38,7 +42,11 @@ fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let later = rows.iter().filter(|row| number(&row[relation]) != 0).map(|row| number(&row[0]));
     let later = BTreeSet::from_iter(later.filter(|oid| !kept.contains(oid)));
     rows.retain(|row| !later.contains(&number(&row[0])) && !later.contains(&number(&row[element])));
-    let Some(model) = rows.iter().find(|row| number(&row[0]) == CLASS_ROW).cloned() else { return Ok(rows) };
+    let [Some(model), Some(mut of_rows)] =
+        [CLASS_ROW, CLASS_ROWS].map(|oid| rows.iter().find(|row| number(&row[0]) == oid).cloned())
+    else {
+        return Ok(rows);
+    };
     for own in pg::relations::all().iter().filter(|own| row_type(own) >= FIRST_ROW_TYPE) {
         let mut row = model.clone();
         row[name] = Value::text(own.name);
@@ -46,7 +54,13 @@ fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
         for (at, oid) in [(0, row_type(own)), (namespace, schema), (relation, own.oid), (array, 0)] {
             row[at] = Value::Oid(oid);
         }
+        if own.name == "pg_statistic" {
+            (of_rows[0], of_rows[name], of_rows[element]) =
+                (Value::Oid(STATISTIC_ROWS), Value::text("_pg_statistic"), row[0].clone());
+            row[array] = of_rows[0].clone();
+        }
         rows.push(row);
     }
+    rows.push(of_rows);
     Ok(rows)
 }
