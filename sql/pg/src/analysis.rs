@@ -17,7 +17,7 @@ use crate::{
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
-    privileges, row_security,
+    postponed, privileges, row_security,
     statement::Statement,
     system, tree, unread,
     walk::{each_node, each_query, visit},
@@ -199,6 +199,7 @@ impl Statement {
         system::settle_table_oids(&mut query);
         locators::put_in(&mut query)?;
         unread::leave_out(&mut query);
+        postponed::put_in(&mut query);
         fold::prepare(&mut query);
         once::keep(&mut query);
         let statement = Statement { query, names, refusal };

@@ -10,7 +10,7 @@ use rupg_exec::Plan;
 use crate::{
     Facts, Names, NoHost, Statement, calls, fifteen,
     statement::{Rows, Tables},
-    tree::{Column, Expr, FromItem, Query, Target, given, over_given},
+    tree::{Column, Expr, FromItem, Query, given, over_given, target},
 };
 
 /// A query over given rows, and what its functions may know. It crosses threads.
@@ -47,7 +47,6 @@ impl Computation {
         statement: &Statement,
         facts: &Arc<Facts>,
     ) -> Result<Self> {
-        let target = |expr| Target { name: String::new(), expr, origin: None, junk: false };
         let query = Query {
             relations: vec![given(columns)],
             from: vec![FromItem::Relation(0)],

@@ -12,7 +12,7 @@
 //! Modules import downwards only, which a test checks:
 //!
 //! ```text
-//!   run  locks  settle  triggers  computation  probes       statements over rows
+//!   run  locks  settle  triggers  computation  probes  sieve  statements over rows
 //!   restate  dependencies                                   objects among each other
 //!   io  tables  definitions  display                        values and objects outside of statements
 //!   calls                                                   functions of users
@@ -20,6 +20,7 @@
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
 //!   own  sizes  system  once  scans  locators  lookups      what FlareDB answers otherwise than they do
+//!   leading  postponed                                      which rows a query needs, and when it computes its columns
 //!   host  statement  tree  names  types  facts              data
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
@@ -60,6 +61,7 @@ mod json_rows;
 mod json_subscripts;
 pub mod keys;
 pub mod languages;
+mod leading;
 pub mod like;
 mod lists;
 pub mod locators;
@@ -75,6 +77,7 @@ pub mod own;
 pub mod parsed;
 pub mod partition_tree;
 pub mod policy;
+mod postponed;
 mod privileges;
 pub mod probes;
 pub mod qualifiers;
@@ -89,6 +92,7 @@ pub mod securables;
 mod session_types;
 pub mod settings;
 mod settle;
+mod sieve;
 mod sizes;
 mod standard;
 pub mod statement;
@@ -115,6 +119,7 @@ pub use dependencies::{Address, Dependency, DependencyKind};
 pub use facts::{Facts, User};
 pub use host::{Done, Host, NoHost, Run};
 pub use inner::{Explain, Inner, Prepare};
+pub use leading::{Leading, SortColumn};
 pub use like::{CreateLike, Like};
 pub use locks::Marked;
 pub use names::{Names, NewColumn, Unique};
@@ -124,6 +129,7 @@ pub use role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement,
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
 pub use scans::{Scan, Source};
+pub use sieve::Sieve;
 pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, TriggerScope, Write, Written};
 pub use system::SystemColumns;
 pub use tree::Strength;

@@ -146,8 +146,7 @@ fn reads_around(query: &Query) -> bool {
 }
 
 fn column((relation, attnum): (usize, i16), oid: u32) -> Target {
-    let var = Var { relation, attnum, levels_up: 0 };
-    Target { name: String::new(), expr: Expr::new(ExprKind::Var(var), oid), origin: None, junk: false }
+    tree::target(Expr::new(ExprKind::Var(Var { relation, attnum, levels_up: 0 }), oid))
 }
 
 /// Has a query say, behind its columns, which rows it would lock: two columns for each of the clauses that it gives.

@@ -54,7 +54,7 @@ enum Run {
 /// `current_setting(text)` and `current_setting(text, boolean)`.
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// `unnest(anyarray)`.
-const UNNEST: u32 = 2331;
+pub(crate) const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
 const FUNCTIONS: &[(u32, Run)] = &[

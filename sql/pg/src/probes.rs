@@ -19,7 +19,7 @@ use crate::{
     scans::{Scan, alike, is_equality_function, is_stable},
     statement::Tables,
     terms::{self, Search},
-    tree::{self, Volatility},
+    tree::{self, Volatility, with_parameters},
 };
 
 /// An immutable expression over the columns of a table.
@@ -107,17 +107,26 @@ fn is_immutable(expr: &Expr) -> bool {
     own && expr.children().into_iter().all(is_immutable)
 }
 
+/// What a condition says of the one column that it reads, with the column's position from 0.
+pub(crate) fn column_test(here: &Here<'_>, condition: &Expr, parameters: &[Value]) -> Option<(usize, Test)> {
+    let (own, condition) = (tree::base_type(condition.first_var()?.ty), normalised(condition, parameters));
+    let column = condition.children().into_iter().find(|operand| matches!(operand.kind, ExprKind::Var(_)))?;
+    let ExprKind::Var(var) = column.kind else { return None };
+    // `varchar` that is compared as `character` has other equal values.
+    let key = (own == column.ty || alike(own, column.ty))
+        .then(|| IndexExpression { expr: column.clone(), gives: column.ty })?;
+    let test = test(here, &key, false, &condition)?;
+    Some((usize::try_from(var.attnum - 1).ok()?, test))
+}
+
 /// The expression with the values of its parameters, and without what only says how it was written.
 fn normalised(expr: &Expr, parameters: &[Value]) -> Expr {
-    let mut expr = expr.clone();
+    let mut expr = with_parameters(expr, parameters);
     expr.each_mut(0, &mut |expr, _| {
         while let ExprKind::Relabel(inner, _) = &expr.kind {
             *expr = Expr { ty: expr.ty, ..Expr::clone(inner) };
         }
         match &mut expr.kind {
-            ExprKind::Param(number) if let Some(value) = parameters.get(number.wrapping_sub(1)) => {
-                expr.kind = ExprKind::Const(value.clone())
-            }
             ExprKind::Var(var) => {
                 var.relation = 0;
                 (expr.ty, expr.typmod) = (if expr.ty == oid::VARCHAR { oid::TEXT } else { expr.ty }, -1);

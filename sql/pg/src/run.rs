@@ -13,17 +13,16 @@ use crate::{
     host::Run,
     lookups,
     parsed::WriteKind,
-    scans::{Scan, Source},
+    scans::Source,
     statement::{Merged, RowCheck, Rows, Statement, Tables, Written, action},
     system,
-    tree::{ExprKind, Gate, Query, Target, XMAX, is_system_column, reads_system_column},
+    tree::{ExprKind, Gate, Query, XMAX, is_system_column, reads_system_column, target},
     walk::{clauses, row_checks},
 };
 
 /// The value of an expression that reads no row. `None` if it fails.
 pub(crate) fn value_of(expr: &rupg_analyze::Expr, parameters: &[Value], here: &Here<'_>) -> Option<Value> {
-    let target = Target { name: String::new(), expr: expr.clone(), origin: None, junk: false };
-    let plan = rupg_exec::prepare(Query { targets: vec![target], ..Query::default() }, here).ok()?;
+    let plan = rupg_exec::prepare(Query { targets: vec![target(expr.clone())], ..Query::default() }, here).ok()?;
     plan.run_unchecked(parameters, here).ok()?.pop()?.pop()
 }
 
@@ -193,15 +192,20 @@ impl Statement {
         Ok(())
     }
 
-    /// Replaces each [`Source::Computed`] by its value. A source that fails stays: the statement reports the error if a row needs the value.
-    pub fn compute_sources(&self, run: &Run, scans: &mut [Scan]) {
-        let tables = Tables::default();
-        let here = calls::running(&run.facts, &self.names, &*run.host, &tables);
-        for (_, source) in scans.iter_mut().flat_map(|scan| &mut scan.equal) {
-            let Source::Computed(expr) = source else { continue };
-            if let Some(value) = value_of(expr, &run.parameters, &here) {
-                *source = Source::Values(expr.ty, vec![value]);
+    /// A source with values in the place of [`Source::Computed`]. A source that fails stays: the statement reports the error if a row needs the value.
+    pub fn computed(&self, run: &Run, source: &Source) -> Source {
+        let values = |query: &Query| {
+            let tables = Tables::default();
+            let here = calls::running(&run.facts, &self.names, &*run.host, &tables);
+            let rows = rupg_exec::prepare(query.clone(), &here).ok()?.run_unchecked(&run.parameters, &here).ok()?;
+            Some(Source::Values(query.targets.first()?.expr.ty, rows.into_iter().flatten().collect()))
+        };
+        match source {
+            Source::Computed(query) => values(query).unwrap_or_else(|| source.clone()),
+            Source::Recursion { seed, step } => {
+                Source::Recursion { seed: Box::new(self.computed(run, seed)), step: *step }
             }
+            _ => source.clone(),
         }
     }
 

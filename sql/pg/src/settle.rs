@@ -7,8 +7,8 @@ use crate::{
     Facts, NoHost, calls, fold,
     statement::{Rows, Statement, Tables},
     tree::{
-        Column, Expr, ExprKind, FromItem, Query, Relation, Target, Var, Volatility, behaviour, is_closed,
-        put_parameters,
+        Column, Expr, ExprKind, FromItem, Query, Relation, Var, Volatility, behaviour, is_closed, put_parameters,
+        target,
     },
 };
 
@@ -51,8 +51,7 @@ impl Statement {
         let here = calls::running(facts, &self.names, &NoHost, &tables);
         let column = |(at, column): (usize, &Column)| {
             let attnum = i16::try_from(at + 1).unwrap_or(i16::MAX);
-            let expr = Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty);
-            Target { name: String::new(), expr, origin: None, junk: false }
+            target(Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty))
         };
         let query = Query {
             relations: vec![relation.clone()],

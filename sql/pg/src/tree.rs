@@ -91,15 +91,24 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
 
 /// Writes the parameters of a run into the expressions of a query, as constants.
 pub(crate) fn put_parameters(query: &mut Query, parameters: &[Value]) {
-    query.each_expr_mut(0, &mut |expr, _| {
-        expr.each_mut(0, &mut |expr, _| {
-            if let ExprKind::Param(number) = expr.kind
-                && let Some(value) = number.checked_sub(1).and_then(|at| parameters.get(at))
-            {
-                expr.kind = ExprKind::Const(value.clone());
-            }
-            false
-        });
+    query.each_expr_mut(0, &mut |expr, _| put_in(expr, parameters));
+}
+
+/// The same in a copy of an expression.
+pub(crate) fn with_parameters(expr: &Expr, parameters: &[Value]) -> Expr {
+    let mut expr = expr.clone();
+    put_in(&mut expr, parameters);
+    expr
+}
+
+fn put_in(expr: &mut Expr, parameters: &[Value]) {
+    expr.each_mut(0, &mut |expr, _| {
+        if let ExprKind::Param(number) = expr.kind
+            && let Some(value) = number.checked_sub(1).and_then(|at| parameters.get(at))
+        {
+            expr.kind = ExprKind::Const(value.clone());
+        }
+        false
     });
 }
 
@@ -215,6 +224,20 @@ pub fn of_rows(rows: Rows, query: &Query) -> Query {
         from: vec![FromItem::Relation(0)],
         ..Query::default()
     }
+}
+
+/// A column of a result that has no name.
+pub(crate) fn target(expr: Expr) -> Target {
+    Target { name: String::new(), expr, origin: None, junk: false }
+}
+
+/// The relations that a set operation combines, from left to right.
+pub(crate) fn set_leaves(op: &SetOp) -> Vec<usize> {
+    let side = |side: &SetTree| match side {
+        SetTree::Op(op) => set_leaves(op),
+        SetTree::Leaf(at) => vec![*at],
+    };
+    [side(&op.left), side(&op.right)].concat()
 }
 
 /// A column of a table or of rows that are made.

@@ -12,7 +12,7 @@ use rupg_analyze::{Expr, ExprKind, Query, SetKind, SetOp, SetTree, SubLinkKind};
 use rupg_types::{Value, oid::BOOL};
 
 use crate::{
-    tree::{Volatility, behaviour, gives_others},
+    tree::{Volatility, behaviour, gives_others, set_leaves},
     walk::{clauses, visit_mut},
 };
 
@@ -101,9 +101,7 @@ fn of_one(query: &mut Query, readers: &BTreeMap<String, usize>) {
         }
         match relation.subquery.as_deref_mut() {
             Some(union) if is_union(union) => {
-                let mut leaves = Vec::new();
-                union.set_op.iter().for_each(|op| members(op, &mut leaves));
-                for leaf in leaves {
+                for leaf in union.set_op.as_ref().map(set_leaves).unwrap_or_default() {
                     let leaf = union.relations[leaf].subquery.as_deref_mut().filter(|leaf| !leaf.has_target_srfs());
                     leaf.into_iter().for_each(|leaf| without(leaf, &read, is_computed));
                 }
@@ -160,15 +158,6 @@ fn is_union(union: &Query) -> bool {
         op.kind == SetKind::Union && op.all && op.work.is_none() && inner(&op.left) && inner(&op.right)
     }
     union.set_op.as_ref().is_some_and(all) && union.sort.is_empty() && union.limit.is_none() && union.offset.is_none()
-}
-
-fn members(op: &SetOp, found: &mut Vec<usize>) {
-    for side in [&op.left, &op.right] {
-        match side {
-            SetTree::Op(op) => members(op, found),
-            SetTree::Leaf(at) => found.push(*at),
-        }
-    }
 }
 
 /// The places of the columns of a relation that a query reads; `None`: it reads whole rows.

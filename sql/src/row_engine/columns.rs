@@ -9,25 +9,26 @@
 
 use std::sync::Arc;
 
-use arrow::record_batch::RecordBatch;
+use arrow::{array::ArrayRef, record_batch::RecordBatch};
 use catalog::{
     Table,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     names,
-    types::FormatSettings,
+    types::{ColumnType, FormatSettings},
 };
+use futures::StreamExt;
 use kv::OnLocked;
 use pg::{Value, WriteKind, tree};
 
 use super::{
-    host::{Caller, Within},
+    Budget, MAX_BYTES,
+    host::Caller,
     locks,
-    plan::{Part, RowChange, RowPlan},
-    run::{self, Run},
+    plan::{RowChange, RowPlan},
+    run::{self, Call, Run},
 };
 use crate::{
     dml::{Target, select_for, streamed::Streamed},
-    keyplan::run::Rows,
     memory,
     query::{
         self,
@@ -41,46 +42,66 @@ use crate::{
 
 /// What a statement gives.
 pub enum Given {
-    /// Rows while they come.
-    Stream(query::Rows),
+    /// Rows while they come, and the forms of their columns.
+    Stream(query::Rows, Vec<ColumnType>),
     /// Those that were locked.
-    Batches(Vec<RecordBatch>),
-    /// Those of a write.
-    Rows(Rows),
+    Batches(Vec<RecordBatch>, Vec<ColumnType>),
+    /// How many rows were read or written, and the rows of the result.
+    Rows(usize, pg::Rows),
+}
+
+impl Given {
+    /// All rows, for a function. 54000 beyond [`MAX_BYTES`].
+    pub async fn all(self) -> SqlResult<(usize, pg::Rows)> {
+        let (mut batches, forms) = match self {
+            Given::Rows(count, rows) => return Ok((count, rows)),
+            Given::Stream(rows, forms) => (rows.boxed(), forms),
+            Given::Batches(batches, forms) => (futures::stream::iter(batches).map(Ok).boxed(), forms),
+        };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while let Some(batch) = batches.next().await.transpose()? {
+            let used = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or_default();
+            bytes += batch.columns().iter().map(used).sum::<usize>();
+            if bytes > MAX_BYTES {
+                let message = format!("a query of a function gives {} MiB of rows at most", MAX_BYTES >> 20);
+                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            }
+            rows.extend(rows_of(batch.columns(), &forms, batch.num_rows())?);
+        }
+        Ok((rows.len(), rows))
+    }
+}
+
+/// What a plan over columns needs of the gateway.
+pub struct Around<'a> {
+    /// What runs wait by.
+    pub clock: &'a Arc<dyn kv::Clock>,
+    /// For the planner.
+    pub statistics: &'a Statistics,
 }
 
 fn refused() -> SqlError {
     SqlError::unsupported("such a statement over columns")
 }
 
-/// It reads system tables, or sequences like tables.
-fn reads_system(plan: &RowPlan) -> bool {
-    !plan.system.is_empty() || !plan.sequences.is_empty()
-}
-
 /// Runs a statement. 0A000, before anything is written, for one that the binder does not take.
 pub async fn by_columns(
     plan: &Arc<RowPlan>,
     work: &mut Work<'_>,
-    (backend, clock, statistics): (&Arc<Backend>, &Arc<dyn kv::Clock>, &Statistics),
+    (call, Around { clock, statistics }): (&Call<'_>, Around<'_>),
     caller: &mut dyn Caller,
 ) -> SqlResult<Given> {
-    let [part @ Part { apart: false, .. }] = &plan.parts[..] else { return Err(refused()) };
+    let (&Call { parameters, backend, .. }, Some(part)) = (call, plan.main().filter(|_| plan.may_use_columns())) else {
+        return Err(refused());
+    };
     // The names of objects are known to the row engine alone.
     let is_shown = |field: &Field| field.column_type.pg_type.is_shown();
-    let shows_names = plan.fields.iter().flatten().any(is_shown);
-    if plan.calls
-        || plan.has_domain_parameters()
-        || plan.told.tag.is_some()
-        || reads_system(plan)
-        || shows_names
-        || !part.statement.is_plain()
-    {
+    let checks_domains = call.within.depth == 0 && plan.has_domain_parameters();
+    if checks_domains || plan.told.tag.is_some() || plan.fields.iter().flatten().any(is_shown) {
         return Err(refused());
     }
     let facts = Arc::new(run::facts(plan, work.settings, work.now_us, backend));
-    let parameters = run::parameters(plan, work)?;
-    let mut tree = memory::bounded(None, || part.statement.settled(&parameters, &facts))?;
+    let mut tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
     let on_locked = match plan.locks {
         true => locks::on_locked(&names::texts(&plan.sql, &plan.catalog))?,
         false => OnLocked::Wait,
@@ -95,21 +116,20 @@ pub async fn by_columns(
     let Some(change) = &part.change else {
         let bound = binder::query(&context, &tree)?;
         return match bound.locks {
-            Some(_) => Ok(Given::Batches(select_for::run(&bound, work).await?.0)),
-            None => Ok(Given::Stream(bound.start(work.reader.clone()).await?)),
+            Some(_) => Ok(Given::Batches(select_for::run(&bound, work).await?.0, bound.forms)),
+            None => Ok(Given::Stream(bound.start(work.reader.clone()).await?, bound.forms)),
         };
     };
     if let Some(count) = stream(&context, &tree, change, work).await? {
-        return Ok(Given::Rows(Rows { count, datums: Vec::new() }));
+        return Ok(Given::Rows(count, Vec::new()));
     }
     if !part.statement.settles_alone() {
         return Err(refused());
     }
     let source = binder::write(&context, &tree, &change.table, New::All)?;
-    let within = Within::client(&plan.sql);
-    let mut run = Run::new(plan, parameters, work, (backend, super::MAX_BYTES, within), caller);
+    let mut run = Run::new(plan, work, (call, Budget::Full), caller)?;
     run.columns = Some(source);
-    run.shown(work).await.map(Given::Rows)
+    run.parts(work).await.map(|(count, rows)| Given::Rows(count, rows))
 }
 
 /// What EXPLAIN shows: the plan over columns, as it is for many rows. 0A000 for a statement that has none.
@@ -119,10 +139,7 @@ pub async fn explained(
     (backend, clock, client): (&Arc<Backend>, &Arc<dyn kv::Clock>, &kv::Client),
     statistics: &Statistics,
 ) -> SqlResult<Vec<query::profile::Line>> {
-    let [part @ Part { apart: false, .. }] = &plan.parts[..] else { return Err(refused()) };
-    if plan.calls || reads_system(plan) || !part.statement.is_plain() {
-        return Err(refused());
-    }
+    let part = plan.main().filter(|_| plan.may_use_columns()).ok_or_else(refused)?;
     let facts = Arc::new(run::facts(plan, settings, now_us, backend));
     let tree = memory::bounded(None, || part.statement.settled(&[], &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);

@@ -60,6 +60,11 @@ impl Within {
     pub fn client(sql: &Arc<str>) -> Self {
         Within { sql: Arc::clone(sql), depth: 0, triggers: TriggerScope::default() }
     }
+
+    /// For a statement inside of this one.
+    pub fn deeper(self) -> Self {
+        Within { depth: self.depth + 1, ..self }
+    }
 }
 
 /// For an answer. The catalog comes with it as the session sees it now: the request may have changed the schema or the user.

@@ -13,7 +13,8 @@
 //! | --- | --- |
 //! | `plan` | a statement's plan |
 //! | `read` | the rows of the tables |
-//! | `lookup` | the same by expression, partial and inverted indexes |
+//! | `fetch` | the rows of one table, for one scan |
+//! | `paths`, `lookup` | the ranges of keys that hold them; the intersection of several indexes |
 //! | `run` | queries |
 //! | `write` | INSERT, UPDATE, DELETE |
 //! | `family` | the same where rows are in partitions, or in tables that inherit |
@@ -26,25 +27,42 @@
 mod columns;
 mod expression;
 mod family;
+mod fetch;
 mod host;
 mod locks;
 mod lookup;
+mod paths;
 mod plan;
 mod read;
 mod run;
 mod triggers;
 mod write;
 
-pub use columns::{Given, by_columns, explained};
+pub use columns::{Around, Given, by_columns, explained};
 pub use expression::Expression;
 pub use host::{Ask, Caller, Reply, Within};
 pub use plan::{RowChange, RowPlan};
 pub use read::explained_rows;
-pub use run::{Called, is_limit, run, run_within, shown, turn};
+pub use run::{Call, facts, fire_within, is_limit, parameters, run, shown, turn};
 
 /// Bytes of rows that one statement reads; more is 54000.
 pub const MAX_BYTES: usize = 256 << 20;
 /// Bytes of rows that a query reads before DataFusion takes over, which needs some milliseconds less for as many.
-pub const FIRST_BYTES: usize = 1 << 20;
+const FIRST_BYTES: usize = 1 << 20;
 /// Statements of a gateway that may read more than [`FIRST_BYTES`] and run at once; others wait for their turn.
 pub const MAX_RUNS: usize = 4;
+
+/// How many rows a run may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Budget {
+    /// A first attempt: [`FIRST_BYTES`] of rows that are read.
+    First,
+    /// [`MAX_BYTES`] of rows that meet the conditions of their scans.
+    Full,
+}
+
+impl Budget {
+    fn bytes(self) -> usize {
+        if self == Budget::First { FIRST_BYTES } else { MAX_BYTES }
+    }
+}

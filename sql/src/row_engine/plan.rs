@@ -154,6 +154,12 @@ impl RowPlan {
         Ok(RowPlan { calls: true, ..Self::over(statement, catalog, Arc::clone(sql))? })
     }
 
+    /// A plan over columns may exist: the statement is one part, reads only stored tables, and runs no function of a user.
+    pub fn may_use_columns(&self) -> bool {
+        let is_plain = matches!(&self.parts[..], [Part { apart: false, statement, .. }] if statement.is_plain());
+        is_plain && !self.calls && self.system.is_empty() && self.sequences.is_empty()
+    }
+
     /// The constraints of a domain apply to some parameter.
     pub fn has_domain_parameters(&self) -> bool {
         self.parameters.iter().any(|pg_type| self.catalog.has_domain(pg_type.oid()))

@@ -1,28 +1,26 @@
 //! The rows of the tables that a statement reads, at its snapshot.
 //!
-//! Where conditions name few values of columns that a key or an index begins with, the rows are read by a key plan.
-//! Other indexes are read by a [`Lookup`]. Without either, all rows are read.
-//! Of tables that are joined the one with such a condition is read first, and its rows say which of the others' count.
+//! The scans of a statement are read one after the other, each as [`Fetch`] says. The rows of one scan give the values that narrow the next.
+//! All scans of a table share its rows, so the engine sees a superset of each scan's rows.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
-    name::quoted,
-    system::oids,
+    Table,
+    error::SqlResult,
     types::{Datum, PgType, values},
 };
-use kv::ScanOptions;
-use pg::{Scan, Source, Value, locators, probes::Probe};
+use pg::{Scan, Sieve, Source, Value, probes::Probe};
 
 use super::{
-    MAX_BYTES, is_limit,
-    lookup::Lookup,
+    Budget,
+    fetch::{Fetch, Found, Wanted, encoded, index_names},
+    paths::{Condition, MAX_VALUES, typed},
     plan::{Part, RowPlan},
 };
 use crate::{
@@ -30,270 +28,321 @@ use crate::{
         TableCodec,
         locator::{self, Locator},
     },
-    counters::Counter,
     dml::special_indexes,
-    keyplan::{KeyPlan, compile, run as keyrun},
     query::profile::ROW_ENGINE,
-    statement::{Command, parse_one},
-    work::Work,
+    reader::Reader,
 };
 
-/// Most values by which rows are looked for; with more of them the table is read.
-pub(super) const MAX_VALUES: usize = 1000;
-/// Bytes that a key plan may read before a lookup is tried in its place.
-const FEW_BYTES: usize = 32 << 10;
+/// Most values by which a first attempt looks for rows. With more, a join over columns is faster.
+const FIRST_VALUES: usize = 1000;
 
-/// The special indexes that have all rows of a scan, by id.
-pub(super) type Probes = Vec<(u32, Probe)>;
-
-/// A column, from 0, and the values of which it must have one.
-pub(super) type Condition = (usize, Vec<(PgType, Datum)>);
-
-/// A row with its key.
-#[derive(Clone, Debug)]
-pub struct Found {
-    /// Where it is kept.
-    pub key: Bytes,
-    /// All its columns.
-    pub row: Vec<Datum>,
+/// What the session has computed for a scan.
+#[derive(Default)]
+pub(super) struct Probed {
+    /// [`Scan::equal`] with the values of its computed sources. `None` when it has none.
+    equal: Option<Vec<(usize, Source)>>,
+    /// The special indexes that have all rows of the scan, by id.
+    probes: Vec<(u32, Probe)>,
 }
 
 /// The rows that have been read of one table.
 #[derive(Default)]
 struct Read {
     rows: BTreeMap<Bytes, Vec<Datum>>,
-    all: bool,
+    is_whole: bool,
+}
+
+/// What a run reads with.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    pub plan: &'a RowPlan,
+    pub run: &'a pg::Run,
+    pub reader: &'a Reader,
+    pub budget: Budget,
+    /// The keys of rows that do not count: SKIP LOCKED. `None`: no read may stop early.
+    pub skipped: Option<&'a HashSet<Bytes>>,
 }
 
 /// Reads for one run.
 struct Reading<'a> {
-    plan: &'a RowPlan,
-    work: &'a Work<'a>,
-    parameters: &'a [Value],
-    /// Bytes that may still be read.
+    input: Input<'a>,
+    /// Bytes of rows that may still be held.
     left: usize,
     tables: HashMap<u32, Read>,
     /// Of tables whose rows are in others too: those that count.
-    kept: BTreeMap<u32, BTreeSet<u32>>,
+    kept: &'a BTreeMap<u32, BTreeSet<u32>>,
+    /// The tables whose leading rows have narrowed another scan, each with the number of these rows.
+    cut: Vec<(u32, usize)>,
+}
+
+/// One scan of a part.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    scan: &'a Scan,
+    probed: &'a Probed,
+    /// Its rows give values for another scan.
+    is_source: bool,
 }
 
 /// Where a row is: the oid of its table, and its key.
 type Place = (u32, Bytes);
 
-/// The rows that the parts of a plan can be about, by the tables' oids.
-pub async fn tables(
-    (plan, scans): (&RowPlan, &[Vec<(Scan, Probes)>]),
-    work: &Work<'_>,
-    parameters: &[Value],
-    budget: usize,
-) -> SqlResult<HashMap<u32, Vec<Found>>> {
+/// The rows that the parts of a plan can be about, by the tables' oids. `probed` has an entry for each scan of each part.
+pub(super) async fn tables(mut input: Input<'_>, probed: &[Vec<Probed>]) -> SqlResult<HashMap<u32, Vec<Found>>> {
     let mut kept = BTreeMap::<u32, BTreeSet<u32>>::new();
-    for part in plan.parts.iter().filter(|_| !plan.families.is_empty()) {
-        for (oid, members) in part.statement.kept(parameters)? {
+    for part in input.plan.parts.iter().filter(|_| !input.plan.families.is_empty()) {
+        for (oid, members) in part.statement.kept(&input.run.parameters)? {
             kept.entry(oid).or_default().extend(members);
         }
     }
-    let mut reading = Reading { plan, work, parameters, left: budget, tables: HashMap::new(), kept };
-    for scans in scans {
-        reading.part(scans).await?;
+    loop {
+        let mut reading =
+            Reading { input, left: input.budget.bytes(), tables: HashMap::new(), kept: &kept, cut: Vec::new() };
+        for (part, probed) in input.plan.parts.iter().zip(probed) {
+            reading.part(part, probed).await?;
+        }
+        // Of rows that tie in an order the engine may pick one that another scan has added. That row's partners were not read.
+        if reading.cut.iter().all(|(oid, count)| reading.tables[oid].rows.len() == *count) {
+            let found = |read: Read| read.rows.into_iter().map(|(key, row)| Found { key, row }).collect();
+            return Ok(reading.tables.into_iter().map(|(oid, read)| (oid, found(read))).collect());
+        }
+        input.skipped = None;
     }
-    let found = |read: Read| read.rows.into_iter().map(|(key, row)| Found { key, row }).collect();
-    Ok(reading.tables.into_iter().map(|(oid, read)| (oid, found(read))).collect())
+}
+
+impl<'a> Step<'a> {
+    fn equal(&self) -> &'a [(usize, Source)] {
+        self.probed.equal.as_ref().unwrap_or(&self.scan.equal)
+    }
+}
+
+/// The scans of a part while they are read.
+struct Steps<'a> {
+    all: Vec<Step<'a>>,
+    /// The rows of the scans that have been read.
+    done: Vec<Option<Vec<Place>>>,
+}
+
+impl Steps<'_> {
+    fn is_known(&self, source: &Source) -> bool {
+        source.scan().is_none_or(|scan| self.done[scan].is_some())
+    }
 }
 
 impl Reading<'_> {
-    async fn part(&mut self, scans: &[(Scan, Probes)]) -> SqlResult<()> {
-        let mut done: Vec<Option<Vec<Place>>> = vec![None; scans.len()];
-        while done.iter().any(Option::is_none) {
-            let open = || (0..scans.len()).filter(|at| done[*at].is_none());
-            let narrowed = open().find_map(|at| Some((at, self.conditions(scans, at, &done)?)));
-            // Whoever is read whole says most about the others when it is small; that is not known here.
-            let (at, conditions) = match narrowed {
-                Some(found) => found,
-                None => (
-                    open().min_by_key(|at| scans[*at].1.iter().all(|(_, probe)| probe.is_empty())).unwrap_or_default(),
-                    Vec::new(),
-                ),
+    async fn part(&mut self, part: &Part, probed: &[Probed]) -> SqlResult<()> {
+        let all = part.scans.iter().zip(probed).map(|(scan, probed)| Step { scan, probed, is_source: false });
+        let mut steps = Steps { all: all.collect(), done: vec![None; probed.len()] };
+        loop {
+            let open = Vec::from_iter((0..probed.len()).filter(|at| steps.done[*at].is_none()));
+            let Some(&at) = open.iter().max_by_key(|at| (self.promise(&steps, **at), Reverse(**at))) else {
+                return Ok(());
             };
-            done[at] = Some(self.scan(&scans[at], conditions).await?);
+            let mut sources = open.iter().flat_map(|other| steps.all[*other].equal());
+            let step = Step { is_source: sources.any(|(_, source)| source.scan() == Some(at)), ..steps.all[at] };
+            let sieve = part.statement.sieve(self.input.run, step.scan);
+            let known =
+                step.equal().iter().filter_map(|(column, source)| Some((*column, self.values(&steps, source)?)));
+            let equal: Vec<Condition> = known.collect();
+            let places = match self.recursion(&steps, step, (&sieve, &equal)).await? {
+                Some(places) => places,
+                None => self.scan(step, &sieve, &equal).await?,
+            };
+            steps.done[at] = Some(places);
         }
-        Ok(())
     }
 
-    /// Reads the rows of a place, from all tables that have some; where they are.
-    async fn scan(&mut self, (scan, probes): &(Scan, Probes), conditions: Vec<Condition>) -> SqlResult<Vec<Place>> {
-        if !self.plan.families.contains_key(&scan.table) {
-            let keys = self.table_rows(scan.table, conditions, (scan, probes)).await?;
-            return Ok(keys.into_iter().map(|key| (scan.table, key)).collect());
+    /// How early a scan is read. A scan that waits for no other goes first, then one that a key narrows.
+    fn promise(&self, steps: &Steps<'_>, at: usize) -> (bool, u8) {
+        let step = steps.all[at];
+        let Some(table) = self.table(step.scan.table) else { return (true, u8::MAX) };
+        let known = step.equal().iter().filter(|(_, source)| steps.is_known(source));
+        let fixed = Vec::from_iter(known.filter_map(|(column, _)| table.visible().nth(*column)).map(|(at, _)| at));
+        let is_ready = step.equal().iter().all(|(_, source)| steps.is_known(source));
+        let rank = match () {
+            () if table.key.iter().all(|at| fixed.contains(at)) => return (true, 3),
+            () if fixed.iter().any(|at| begins_key(table, *at))
+                || step.probed.probes.iter().any(|(_, probe)| !probe.is_empty()) =>
+            {
+                2
+            }
+            () => u8::from(!fixed.is_empty() || !step.scan.conditions.is_empty() || step.scan.leading.is_some()),
+        };
+        (is_ready, rank)
+    }
+
+    /// Follows a recursion from key to key. `None` for a scan without one, and when the values are too many.
+    async fn recursion(
+        &mut self,
+        steps: &Steps<'_>,
+        step: Step<'_>,
+        (sieve, equal): (&Sieve<'_>, &[Condition]),
+    ) -> SqlResult<Option<Vec<Place>>> {
+        let is_keyed = |column: usize| {
+            let table = self.table(step.scan.table);
+            table.is_some_and(|table| table.visible().nth(column).is_some_and(|(at, _)| begins_key(table, at)))
+        };
+        let recursion = step.equal().iter().find_map(|(column, source)| match source {
+            Source::Recursion { seed, step } if is_keyed(*column) => Some((*column, self.values(steps, seed)?, *step)),
+            _ => None,
+        });
+        let Some((column, mut values, next)) = recursion else { return Ok(None) };
+        let mut found = BTreeSet::new();
+        while !values.is_empty() {
+            let equal = [equal, &[(column, values)]].concat();
+            let mut places = self.scan(Step { is_source: true, ..step }, sieve, &equal).await?;
+            places.retain(|place| found.insert(place.clone()));
+            let Some(more) = self.column(step.scan.table, &places, next) else { return Ok(None) };
+            values = more;
         }
-        let members: Vec<u32> = match (scan.only, self.kept.get(&scan.table)) {
-            (true, _) => vec![scan.table],
-            (false, kept) => kept.into_iter().flatten().copied().collect(),
+        Ok(Some(Vec::from_iter(found)))
+    }
+
+    /// Reads the rows of a scan, from all tables that have some; where they are.
+    async fn scan(&mut self, step: Step<'_>, sieve: &Sieve<'_>, equal: &[Condition]) -> SqlResult<Vec<Place>> {
+        let (plan, scan) = (self.input.plan, step.scan);
+        let members: Vec<u32> = match scan.only || !plan.families.contains_key(&scan.table) {
+            true => vec![scan.table],
+            false => self.kept.get(&scan.table).into_iter().flatten().copied().collect(),
         };
         let mut places = Vec::new();
-        for member in members {
-            let conditions = conditions
-                .iter()
-                .filter_map(|(column, values)| Some((self.place_in(scan.table, *column, member)?, values.clone())));
-            let keys = self.table_rows(member, conditions.collect(), (scan, probes)).await?;
-            places.extend(keys.into_iter().map(|key| (member, key)));
+        // The rows of system tables are made, not read.
+        for (oid, table) in members.into_iter().filter_map(|oid| Some((oid, plan.table(oid)?))) {
+            let wanted = wanted((plan.table(scan.table).unwrap_or(table), table), step, sieve, equal);
+            let wanted = Wanted { skipped: self.input.skipped, ..wanted };
+            let mut keys = self.table_rows(oid, &wanted, step.is_source).await?;
+            let rows = keys.iter().map(|key| self.tables[&oid].rows[key].as_slice());
+            if let Some(passes) = (step.is_source && keys.len() > 1).then(|| wanted.passes(rows)).flatten() {
+                let mut passes = passes.into_iter();
+                keys.retain(|_| passes.next() == Some(true));
+            }
+            places.extend(keys.into_iter().map(|key| (oid, key)));
         }
         Ok(places)
     }
 
-    /// Where a visible column of a table stands among those of another one that has its columns.
-    fn place_in(&self, oid: u32, column: usize, member: u32) -> Option<usize> {
-        if oid == member {
-            return Some(column);
+    /// Reads the rows that one table has itself. Returns their keys if the scan is a source.
+    async fn table_rows(&mut self, oid: u32, wanted: &Wanted<'_>, is_source: bool) -> SqlResult<Vec<Bytes>> {
+        let read = self.tables.entry(oid).or_default();
+        if wanted.equal.iter().any(|(_, values)| values.is_empty()) {
+            return Ok(Vec::new());
         }
-        let (_, named) = self.table(oid)?.visible().nth(column)?;
-        self.table(member)?.visible().position(|(_, column)| column.name == named.name)
+        if read.is_whole {
+            return Ok(read.rows.keys().filter(|_| is_source).cloned().collect());
+        }
+        let Input { reader, budget, .. } = self.input;
+        let profile = reader.profile().map(|profile| (profile, profile.begin()));
+        let counted = profile.as_ref().map(|(_, read)| reader.counting(&read.trips));
+        let fetch = Fetch { wanted, reader: counted.as_ref().unwrap_or(reader), budget, left: self.left };
+        let (fetched, left) = fetch.rows().await?;
+        if let Some((profile, begun)) = profile {
+            profile.read(line(wanted.table, fetched.by.as_deref()), fetched.rows.len(), begun);
+        }
+        if fetched.is_cut && is_source {
+            self.cut.push((oid, fetched.rows.len()));
+        }
+        let keys = fetched.rows.iter().filter(|_| is_source).map(|found| found.key.clone()).collect();
+        (self.left, read.is_whole) = (left, fetched.is_whole);
+        read.rows.extend(fetched.rows.into_iter().map(|found| (found.key, found.row)));
+        Ok(keys)
     }
 
-    /// The values that columns of a place must have; `None` while nothing is known of it.
-    fn conditions(&self, scans: &[(Scan, Probes)], at: usize, done: &[Option<Vec<Place>>]) -> Option<Vec<Condition>> {
-        let mut conditions = Vec::new();
-        for (column, source) in &scans[at].0.equal {
-            let values = match source {
-                Source::Values(oid, values) => typed(*oid, values.iter()),
-                Source::Parameter(number) => self.parameter(*number),
-                Source::Computed(_) => None,
-                Source::Column { scan, column } => {
-                    let Some(places) = &done[*scan] else { continue };
-                    self.column(scans[*scan].0.table, places, *column)
-                }
-            };
-            conditions.extend(values.map(|values| (*column, values)));
-        }
-        (!conditions.is_empty()).then_some(conditions)
+    /// `None` while the values are not known, and when they are many.
+    fn values(&self, steps: &Steps<'_>, source: &Source) -> Option<Vec<(PgType, Datum)>> {
+        let values = match source {
+            Source::Values(oid, values) => typed(*oid, values.iter())?,
+            Source::Parameter(number) => self.parameter(*number)?,
+            Source::Computed(_) | Source::Recursion { .. } => return None,
+            Source::Column { scan, column } => {
+                self.column(steps.all[*scan].scan.table, steps.done[*scan].as_ref()?, *column)?
+            }
+        };
+        (values.len() <= self.most_values()).then_some(values)
+    }
+
+    fn most_values(&self) -> usize {
+        if self.input.budget == Budget::First { FIRST_VALUES } else { MAX_VALUES }
     }
 
     fn parameter(&self, number: usize) -> Option<Vec<(PgType, Datum)>> {
-        let pg_type = *self.plan.parameters.get(number).filter(|pg_type| **pg_type != PgType::Unknown)?;
-        match self.parameters.get(number)? {
+        let pg_type = *self.input.plan.parameters.get(number).filter(|pg_type| **pg_type != PgType::Unknown)?;
+        match self.input.run.parameters.get(number)? {
             Value::Array(array) => typed(pg_type.element()?.oid(), array.values.iter().flatten()),
             value => typed(pg_type.oid(), std::iter::once(value)),
         }
     }
 
-    /// The values that rows have in a visible column; `None` when they are many.
+    /// The values that rows have in a visible column of the table `oid`. `None` when they are many, or the table is a system table.
     fn column(&self, oid: u32, places: &[Place], column: usize) -> Option<Vec<(PgType, Datum)>> {
-        let mut values: Vec<(PgType, Datum)> = Vec::new();
+        let (_, named) = self.table(oid)?.visible().nth(column)?;
+        let mut values = BTreeMap::new();
         for (member, key) in places {
-            let (at, column) = self.table(*member)?.visible().nth(self.place_in(oid, column, *member)?)?;
-            let Some(value) = self.tables.get(member)?.rows.get(key).map(|row| &row[at]) else { continue };
-            if !value.is_null() && !values.iter().any(|(_, known)| known == value) {
-                values.push((column.column_type.pg_type, value.clone()));
+            let value = &self.tables.get(member)?.rows.get(key)?[self.table(*member)?.position(&named.name)?];
+            if !value.is_null() {
+                values.entry(encoded(value, named.column_type)).or_insert_with(|| value.clone());
             }
-            if values.len() > MAX_VALUES {
+            if values.len() > self.most_values() {
                 return None;
             }
         }
-        Some(values)
+        Some(values.into_values().map(|value| (named.column_type.pg_type, value)).collect())
     }
 
     fn table(&self, oid: u32) -> Option<&Table> {
-        self.plan.table(oid)
-    }
-
-    /// Reads the rows that one table has itself; their keys.
-    async fn table_rows(
-        &mut self,
-        oid: u32,
-        conditions: Vec<Condition>,
-        (scan, probes): (&Scan, &Probes),
-    ) -> SqlResult<Vec<Bytes>> {
-        // The rows of system tables are made, not read.
-        let Some(table) = self.table(oid).cloned() else { return Ok(Vec::new()) };
-        if self.tables.get(&oid).is_some_and(|read| read.all) {
-            return Ok(self.tables[&oid].rows.keys().cloned().collect());
-        }
-        if conditions.iter().any(|(_, values)| values.is_empty()) {
-            self.tables.entry(oid).or_default();
-            return Ok(Vec::new());
-        }
-        let (located, conditions): (Vec<_>, Vec<_>) =
-            conditions.into_iter().partition(|(at, _)| *at == locators::COLUMN);
-        let lookup = lookup((self.table(scan.table).unwrap_or(&table), &table), probes, &conditions);
-        let profile = self.work.reader.profile().map(|profile| (profile, profile.begin()));
-        let counted = profile.as_ref().map(|(_, read)| self.work.reading(self.work.reader.counting(&read.trips)));
-        let work = counted.as_ref().unwrap_or(self.work);
-        let (rows, by) = match located.iter().find_map(|(_, tids)| located_keys(&table, tids)) {
-            Some(keys) => (by_keys(&table, keys, work).await?, Some("ctid".to_owned())),
-            None => self.fewest((&table, work), &conditions, lookup.as_ref()).await?,
-        };
-        profile.into_iter().for_each(|(profile, read)| profile.read(line(&table, by.as_deref()), rows.len(), read));
-        let all = by.is_none();
-        let read = self.tables.entry(oid).or_default();
-        read.all |= all;
-        let keys = rows.iter().map(|found| found.key.clone()).collect();
-        read.rows.extend(rows.into_iter().map(|found| (found.key, found.row)));
-        Ok(keys)
-    }
-
-    /// Reads by a key plan if its rows are few, else by the lookup, else by the key plan, else all rows. Also says by what.
-    async fn fewest(
-        &mut self,
-        (table, work): (&Table, &Work<'_>),
-        conditions: &[Condition],
-        lookup: Option<&Lookup>,
-    ) -> SqlResult<(Vec<Found>, Option<String>)> {
-        let (catalog, by_key) =
-            (&self.plan.catalog, || Some(column_names(table, conditions.iter().map(|(at, _)| *at))));
-        if let Some(lookup) = lookup {
-            match narrow(table, conditions, catalog, (work, &mut { FEW_BYTES })).await {
-                Ok(Some(rows)) => return Ok((rows, by_key())),
-                Err(error) if !is_limit(&error) => return Err(error),
-                _ => {}
-            }
-            if let Some(rows) = lookup.rows(table, work.reader.txn(table.storage_id)).await? {
-                let used = oids::indexes(table).filter(|(_, name)| lookup.indexes().contains(name.as_str()));
-                used.for_each(|(oid, _)| work.reader.count(Counter::Scans, oid, 1));
-                return Ok((rows, Some(index_names(lookup))));
-            }
-        }
-        match narrow(table, conditions, catalog, (work, &mut self.left)).await? {
-            Some(rows) => Ok((rows, by_key())),
-            None => Ok((whole(table, work, &mut self.left).await?, None)),
-        }
+        self.input.plan.table(oid)
     }
 }
 
-/// The scans of a part with the values that their conditions compare with, and with the special indexes that serve them.
-pub(super) fn probed(plan: &RowPlan, part: &Part, run: &pg::Run) -> Vec<(Scan, Probes)> {
-    let mut scans = part.scans.clone();
-    part.statement.compute_sources(run, &mut scans);
-    let with_probes = |scan: Scan| {
+/// The primary key or an index begins with the column at this position.
+fn begins_key(table: &Table, at: usize) -> bool {
+    table.key.first() == Some(&at)
+        || table.public_indexes().any(|index| index.columns.first().is_some_and(|first| first.at == at))
+}
+
+/// What a scan wants of `member`. The statement names `named`, and a partition has columns and indexes like that table's.
+fn wanted<'a>(
+    (named, member): (&Table, &'a Table),
+    step: Step<'a>,
+    sieve: &'a Sieve<'a>,
+    equal: &'a [Condition],
+) -> Wanted<'a> {
+    let place = |(at, (_, column)): (usize, (usize, &catalog::ColumnDescriptor))| match named.id == member.id {
+        true => Some(at),
+        false => member.visible().position(|(_, own)| own.name == column.name),
+    };
+    let special = |(id, probe): &'a (u32, Probe)| {
+        let probed = named.special_indexes.iter().find(|index| index.id == *id)?;
+        let own = member.special_indexes.iter().find(|own| own.public && own.is_like(probed))?;
+        Some((Arc::clone(special_indexes::of(member).iter().find(|codec| codec.descriptor.id == own.id)?), probe))
+    };
+    Wanted {
+        table: member,
+        places: named.visible().enumerate().map(place).collect(),
+        scan: step.scan,
+        equal,
+        sieve,
+        special: step.probed.probes.iter().filter_map(special).collect(),
+        skipped: None,
+    }
+}
+
+/// The session has something to compute for the scan.
+pub(super) fn needs_probing(plan: &RowPlan, scan: &Scan) -> bool {
+    scan.equal.iter().any(|(_, source)| source.is_computed())
+        || plan.table(scan.table).is_some_and(|table| !table.special_indexes.is_empty())
+}
+
+/// Computes the sources of a part's scans, and asks the special indexes.
+pub(super) fn probed(plan: &RowPlan, part: &Part, run: &pg::Run) -> Vec<Probed> {
+    let one = |scan: &Scan| {
+        let computed = |(column, source): &(usize, Source)| (*column, part.statement.computed(run, source));
         let indexes = plan.table(scan.table).map(special_indexes::of).unwrap_or_default();
         let probes = indexes
             .iter()
-            .filter_map(|index| Some((index.descriptor.id, part.statement.probe(run, &scan, index.definition()?)?)))
-            .collect();
-        (scan, probes)
+            .filter_map(|index| Some((index.descriptor.id, part.statement.probe(run, scan, index.definition()?)?)));
+        Probed { equal: Some(scan.equal.iter().map(computed).collect()), probes: probes.collect() }
     };
-    scans.into_iter().map(with_probes).collect()
-}
-
-/// The lookup of rows in `member`. The probes are of the table that the statement names, and a partition has indexes like that table's.
-fn lookup((named, member): (&Table, &Table), probes: &Probes, conditions: &[Condition]) -> Option<Lookup> {
-    let codecs = special_indexes::of(member);
-    let by_probe = |(id, probe): &(u32, Probe)| {
-        let probed = named.special_indexes.iter().find(|index| index.id == *id)?;
-        let own = member.special_indexes.iter().find(|own| own.public && own.is_like(probed))?;
-        Lookup::by_probe(member, codecs.iter().find(|codec| codec.descriptor.id == own.id)?, probe, conditions)
-    };
-    let all: Vec<Lookup> =
-        Lookup::by_opaque_key(member, conditions).into_iter().chain(probes.iter().filter_map(by_probe)).collect();
-    (!all.is_empty()).then_some(Lookup::All(all))
-}
-
-fn column_names(table: &Table, places: impl Iterator<Item = usize>) -> String {
-    Vec::from_iter(places.map(|at| table.visible().nth(at).map_or("ctid", |(_, column)| column.name.as_str())))
-        .join(", ")
-}
-
-fn index_names(lookup: &Lookup) -> String {
-    format!("index {}", Vec::from_iter(lookup.indexes()).join(", "))
+    part.scans.iter().map(one).collect()
 }
 
 fn line(table: &Table, by: Option<&str>) -> String {
@@ -306,103 +355,20 @@ fn line(table: &Table, by: Option<&str>) -> String {
 /// What EXPLAIN shows of a plan, and whether it reads an index that only the row engine can read.
 pub fn explained_rows(plan: &RowPlan, facts: pg::Facts) -> (Vec<String>, bool) {
     let run = pg::Run { parameters: Vec::new(), facts, host: Box::new(pg::NoHost), written: Vec::new() };
-    let (mut lines, mut looks_up) = (vec![ROW_ENGINE.to_owned()], false);
-    for (scan, probes) in plan.parts.iter().flat_map(|part| probed(plan, part, &run)) {
-        let Some(table) = plan.table(scan.table) else { continue };
-        let by_index = lookup((table, table), &probes, &[]).as_ref().map(index_names);
-        looks_up |= by_index.is_some();
-        let by_key = (!scan.equal.is_empty()).then(|| column_names(table, scan.equal.iter().map(|(at, _)| *at)));
-        lines.push(line(table, by_index.or(by_key).as_deref()));
-    }
-    (lines, looks_up)
-}
-
-pub(super) fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Option<Vec<(PgType, Datum)>> {
-    let pg_type = PgType::from_oid(oid)?;
-    let datum = |value: &Value| Some((pg_type, values::datum(value.clone(), pg_type.plain()).ok()?));
-    // Nothing is equal to NULL.
-    values.filter(|value| !value.is_null()).map(datum).collect()
-}
-
-/// The rows with these values, by key or index; `None` when neither begins with the columns.
-async fn narrow(
-    table: &Table,
-    conditions: &[Condition],
-    catalog: &CatalogSnapshot,
-    (work, left): (&Work<'_>, &mut usize),
-) -> SqlResult<Option<Vec<Found>>> {
-    let is_opaque =
-        |(at, _): &Condition| table.visible().nth(*at).is_some_and(|(_, known)| known.column_type.is_opaque());
-    let conditions: Vec<Condition> = conditions.iter().filter(|condition| !is_opaque(condition)).cloned().collect();
-    if conditions.is_empty() {
-        return Ok(None);
-    }
-    let (mut types, mut params, mut wheres) = (Vec::new(), Vec::new(), Vec::new());
-    for (column, values) in conditions {
-        let Some((_, column)) = table.visible().nth(column) else { return Ok(None) };
-        let mut places = Vec::with_capacity(values.len());
-        for (pg_type, value) in values {
-            types.push(pg_type);
-            params.push(value);
-            places.push(format!("${}", params.len()));
-        }
-        wheres.push(format!("{} IN ({})", quoted(&column.name), places.join(", ")));
-    }
-    let columns: Vec<_> = table.columns.iter().map(|column| quoted(&column.name)).collect();
-    let (schema, name) = (quoted(&table.schema), quoted(&table.name));
-    let sql = format!("SELECT {} FROM {schema}.{name} WHERE {}", columns.join(", "), wheres.join(" AND "));
-    let Command::Sql(statement) = parse_one(&sql)? else { return Ok(None) };
-    let Ok(compiled) = compile::compile(&statement, catalog, &types) else { return Ok(None) };
-    let plan = Arc::new(compiled.plan);
-    let work = Work { params: &params, ..work.reading(work.reader.clone()) };
-    let datums = read_by(&plan, &work, left).await?;
-    let codec = TableCodec::new(table);
-    let found = |row: &[Datum]| Ok(Found { key: codec.key(row)?, row: row.to_vec() });
-    datums.chunks(table.columns.len()).map(found).collect::<SqlResult<_>>().map(Some)
-}
-
-/// The values of the rows. 54000 when a range has more bytes than are `left`.
-async fn read_by(plan: &Arc<KeyPlan>, work: &Work<'_>, left: &mut usize) -> SqlResult<Vec<Datum>> {
-    let mut datums = Vec::new();
-    let bytes = |datum: &Datum| match datum {
-        Datum::Text(text) => text.as_str().len(),
-        Datum::Bytea(bytes) | Datum::Other(bytes) => bytes.len(),
-        _ => size_of::<u64>(),
-    };
-    let mut take = |more: Vec<Datum>| {
-        *left = left.checked_sub(more.iter().map(bytes).sum()).ok_or_else(|| too_large(&plan.target().table))?;
-        datums.extend(more);
-        SqlResult::Ok(())
-    };
-    match keyrun::read(plan, work).await? {
-        keyrun::Read::Rows(rows) => return Ok(rows.datums),
-        keyrun::Read::Range(mut range) => {
-            while let Some(rows) = range.next().await? {
-                take(rows.datums)?;
-            }
-        }
-        keyrun::Read::Index(mut index) => {
-            while let Some(rows) = index.next().await? {
-                take(rows.datums)?;
-            }
+    let (mut lines, mut is_special) = (vec![ROW_ENGINE.to_owned()], false);
+    for part in &plan.parts {
+        for (scan, probed) in part.scans.iter().zip(&probed(plan, part, &run)) {
+            let Some(table) = plan.table(scan.table) else { continue };
+            let (step, sieve) = (Step { scan, probed, is_source: false }, part.statement.sieve(&run, scan));
+            let ways = wanted((table, table), step, &sieve, &[]).ways();
+            is_special |= ways.is_special;
+            let name =
+                |(at, _): &(usize, Source)| table.visible().nth(*at).map_or("ctid", |(_, own)| own.name.as_str());
+            let by_values = (!scan.equal.is_empty()).then(|| Vec::from_iter(scan.equal.iter().map(name)).join(", "));
+            lines.push(line(table, ways.lookup.as_ref().map(index_names).or(by_values).as_deref()));
         }
     }
-    Ok(datums)
-}
-
-/// The keys of the rows with these locators; `None` if some locator does not say its key.
-fn located_keys(table: &Table, tids: &[(PgType, Datum)]) -> Option<Vec<Bytes>> {
-    let key = |(_, tid): &(PgType, Datum)| match tid {
-        Datum::Other(tid) => Locator::decode(tid)?.key(table),
-        _ => None,
-    };
-    tids.iter().map(key).collect()
-}
-
-async fn by_keys(table: &Table, keys: Vec<Bytes>, work: &Work<'_>) -> SqlResult<Vec<Found>> {
-    let (codec, values) = (TableCodec::new(table), work.reader.txn(table.storage_id).get_many(&keys).await?);
-    let stored = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
-    stored.map(|(key, value)| Ok(Found { row: codec.decode(&key, &value)?, key })).collect()
+    (lines, is_special)
 }
 
 /// The `ctid` of each row. 54000 when two rows have the same.
@@ -413,30 +379,6 @@ pub fn locators(table: &Table, rows: &[Found]) -> SqlResult<pg::Rows> {
         if seen.insert(locator) { Ok(vec![locator.value()]) } else { Err(locator::ambiguous()) }
     };
     rows.iter().map(one).collect()
-}
-
-/// All rows of a table. 54000 when there are more than may be read.
-async fn whole(table: &Table, work: &Work<'_>, left: &mut usize) -> SqlResult<Vec<Found>> {
-    let codec = TableCodec::new(table);
-    let options = ScanOptions { range: table.rows(), ..ScanOptions::default() };
-    work.reader.count(Counter::Scans, oids::of(table.id), 1);
-    let mut scan = work.reader.txn(table.storage_id).scan(options);
-    let mut found = Vec::new();
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            *left = left.checked_sub(key.len() + value.len()).ok_or_else(|| too_large(table))?;
-            let row = codec.decode(&key, &value)?;
-            found.push(Found { key, row });
-        }
-    }
-    Ok(found)
-}
-
-fn too_large(table: &Table) -> SqlError {
-    let message = format!("table \"{}\" is too large for a statement of this form", table.name);
-    SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        .with_detail(format!("Its rows are read into memory, {} MiB at most.", MAX_BYTES >> 20))
-        .with_hint("docs/sql.md says which forms run over tables of any size.")
 }
 
 /// The visible columns of a row.

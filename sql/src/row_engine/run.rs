@@ -32,11 +32,12 @@ use tokio::{
 };
 
 use super::{
-    MAX_BYTES, MAX_RUNS,
+    Budget, MAX_RUNS,
+    fetch::Found,
     host::{Ask, Caller, SessionHost, Within},
     locks,
     plan::{Part, RowChange, RowPlan},
-    read::{self, Found, Probes},
+    read::{self, Input, Probed},
     triggers::Queue,
     write,
 };
@@ -59,7 +60,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Statements of functions that run within each other at most: each has a thread.
 const MAX_NESTED: usize = 30;
 
-/// Waits until fewer than [`MAX_RUNS`] statements run that may read [`MAX_BYTES`]. Those that run may wait for rows that an open
+/// Waits until fewer than [`MAX_RUNS`] statements run that have [`Budget::Full`]. Those that run may wait for rows that an open
 /// transaction has locked, so its next statement (`eager`) goes on without a turn after a second.
 pub async fn turn(eager: bool, clock: &dyn kv::Clock) -> Option<SemaphorePermit<'static>> {
     let patience = async {
@@ -75,17 +76,25 @@ pub async fn turn(eager: bool, clock: &dyn kv::Clock) -> Option<SemaphorePermit<
     }
 }
 
-/// Runs a statement that may read so many bytes of rows; what it writes goes into the transaction's buffer. What its functions want the
-/// caller does. 54000.
+/// One call of a statement, by the client or by a function.
+pub struct Call<'a> {
+    /// The values of its parameters.
+    pub parameters: &'a [Value],
+    /// What is around it.
+    pub within: &'a Within,
+    /// The session.
+    pub backend: &'a Arc<Backend>,
+}
+
+/// Runs a statement: how many rows it has read or written, and what it gives. What it writes goes into the transaction's buffer.
+/// The caller does what its functions want. 54000 beyond the budget.
 pub async fn run(
     plan: &Arc<RowPlan>,
     work: &Work<'_>,
-    (backend, budget): (&Arc<Backend>, usize),
+    (call, budget): (&Call<'_>, Budget),
     caller: &mut dyn Caller,
-) -> SqlResult<Rows> {
-    let parameters = parameters(plan, work)?;
-    let within = Within::client(&plan.sql);
-    Run::new(plan, parameters, work, (backend, budget, within), caller).shown(work).await
+) -> SqlResult<(usize, pg::Rows)> {
+    Run::new(plan, work, (call, budget), caller)?.parts(work).await
 }
 
 /// A run ended because there are more rows than it may hold.
@@ -95,13 +104,13 @@ pub fn is_limit(error: &SqlError) -> bool {
 }
 
 /// The values of its parameters.
-pub(super) fn parameters(plan: &RowPlan, work: &Work<'_>) -> SqlResult<Vec<Value>> {
+pub fn parameters(plan: &RowPlan, work: &Work<'_>) -> SqlResult<Vec<Value>> {
     let types = plan.parameters.iter().map(|pg_type| pg_type.plain());
     work.params.iter().zip(types).map(|(datum, to)| values::value(datum, to)).collect()
 }
 
 /// What functions may know of the session.
-pub(super) fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, backend: &Backend) -> pg::Facts {
+pub fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, backend: &Backend) -> pg::Facts {
     pg::Facts {
         user: pg::User::of(Arc::<CatalogSnapshot>::clone(&plan.catalog)),
         database: backend.database.name.clone(),
@@ -112,34 +121,14 @@ pub(super) fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, back
     }
 }
 
-/// What runs within another statement.
-pub enum Called {
-    /// A statement of a function, with its parameters.
-    Statement(Vec<Value>),
-    /// Triggers, by a plan of [`RowPlan::of_triggers`].
-    Triggers(pg::Firing),
-}
-
-/// Runs a plan within another statement.
-pub async fn run_within(
+/// Fires triggers, by a plan of [`RowPlan::of_triggers`].
+pub async fn fire_within(
     plan: &Arc<RowPlan>,
-    called: Called,
     work: &Work<'_>,
-    (backend, within): (&Arc<Backend>, Within),
+    (call, firing): (&Call<'_>, pg::Firing),
     caller: &mut dyn Caller,
-) -> SqlResult<(usize, pg::Rows)> {
-    if within.depth == MAX_NESTED {
-        return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
-            .with_detail(format!("Functions call each other {MAX_NESTED} deep at most.")));
-    }
-    let within = Within { depth: within.depth + 1, ..within };
-    let around = (backend, MAX_BYTES, within);
-    match called {
-        Called::Statement(parameters) => Run::new(plan, parameters, work, around, caller).parts(work).await,
-        Called::Triggers(firing) => {
-            Run::new(plan, Vec::new(), work, around, caller).fire(firing).await.map(|_| (0, Vec::new()))
-        }
-    }
+) -> SqlResult<()> {
+    Run::new(plan, work, (call, Budget::Full), caller)?.fire(firing).await.map(drop)
 }
 
 /// One run of a plan.
@@ -149,7 +138,7 @@ pub(super) struct Run<'s> {
     at: usize,
     shared: Arc<pg::Run>,
     stopped: Arc<AtomicBool>,
-    budget: usize,
+    budget: Budget,
     /// Where the rows of a write come from, if not from the tables in memory.
     pub columns: Option<binder::Plan>,
     /// Keys of rows that it may not lock: SKIP LOCKED.
@@ -180,13 +169,18 @@ impl Drop for Stop {
 }
 
 impl<'s> Run<'s> {
+    /// 54001 where functions call each other too deeply.
     pub fn new(
         plan: &Arc<RowPlan>,
-        parameters: Vec<Value>,
         work: &Work<'_>,
-        (backend, budget, within): (&Arc<Backend>, usize, Within),
+        (&Call { parameters, within, backend }, budget): (&Call<'_>, Budget),
         caller: &'s mut dyn Caller,
-    ) -> Self {
+    ) -> SqlResult<Self> {
+        if within.depth > MAX_NESTED {
+            return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+                .with_detail(format!("Functions call each other {MAX_NESTED} deep at most.")));
+        }
+        let (parameters, within) = (parameters.to_vec(), within.clone());
         let facts = facts(plan, work.settings, work.now_us, backend);
         let stopped = Arc::<AtomicBool>::default();
         let (ask, asks) = mpsc::unbounded_channel();
@@ -204,7 +198,7 @@ impl<'s> Run<'s> {
         };
         let shared = Arc::new(pg::Run { parameters, facts, host: Box::new(host), written: Vec::new() });
         let (plan, asks) = (Arc::clone(plan), tokio::sync::Mutex::new((asks, caller)));
-        Run {
+        Ok(Run {
             plan,
             at: 0,
             shared,
@@ -216,20 +210,14 @@ impl<'s> Run<'s> {
             links: work.links.clone(),
             within,
             asks,
-        }
-    }
-
-    /// Runs it: the rows as the client gets them.
-    pub async fn shown(&mut self, work: &Work<'_>) -> SqlResult<Rows> {
-        if self.plan.has_domain_parameters() {
-            self.on_thread(|part, run| part.statement.check_parameters(run)).await?;
-        }
-        let (count, rows) = self.parts(work).await?;
-        shown(&self.plan, count, rows, &self.shared.facts)
+        })
     }
 
     /// Runs all parts: how many rows the last one has read or written, and what it gives.
-    async fn parts(&mut self, work: &Work<'_>) -> SqlResult<(usize, pg::Rows)> {
+    pub async fn parts(&mut self, work: &Work<'_>) -> SqlResult<(usize, pg::Rows)> {
+        if self.within.depth == 0 && self.plan.has_domain_parameters() {
+            self.on_thread(|part, run| part.statement.check_parameters(run)).await?;
+        }
         let plan = Arc::clone(&self.plan);
         // All parts see the tables as they were before the statement.
         let mut tables = self.tables(work).await?;
@@ -276,17 +264,11 @@ impl<'s> Run<'s> {
         self.plan.parts[self.at].statement.names()
     }
 
-    /// The scans of each part, with the values of the expressions that columns are compared with.
-    async fn scans(&self) -> SqlResult<Vec<Vec<(pg::Scan, Probes)>>> {
+    /// For each scan of each part, what only the session can compute.
+    async fn probed(&self) -> SqlResult<Vec<Vec<Probed>>> {
         let plan = Arc::clone(&self.plan);
-        let computes = |scan: &pg::Scan| {
-            scan.equal.iter().any(|(_, source)| matches!(source, pg::Source::Computed(_)))
-                || plan.table(scan.table).is_some_and(|table| !table.special_indexes.is_empty())
-        };
-        if !plan.parts.iter().flat_map(|part| &part.scans).any(computes) {
-            let plain =
-                |scan: &pg::Scan| (pg::Scan { equal: scan.equal.clone(), conditions: Vec::new(), ..*scan }, Vec::new());
-            return Ok(plan.parts.iter().map(|part| part.scans.iter().map(plain).collect()).collect());
+        if !plan.parts.iter().flat_map(|part| &part.scans).any(|scan| read::needs_probing(&plan, scan)) {
+            return Ok(plan.parts.iter().map(|part| part.scans.iter().map(|_| Probed::default()).collect()).collect());
         }
         self.on_thread(move |_, run| Ok(plan.parts.iter().map(|part| read::probed(&plan, part, run)).collect())).await
     }
@@ -320,9 +302,10 @@ impl<'s> Run<'s> {
         if self.columns.is_some() {
             return Ok(Tables { values: Arc::default(), found: HashMap::new() });
         }
+        let (probed, left_out) = (self.probed().await?, self.left_out.lock().clone());
+        let (plan, reader, skipped) = (&*self.plan, &work.reader, Some(&left_out));
         let mut found =
-            read::tables((&self.plan, &self.scans().await?), work, &self.shared.parameters, self.budget).await?;
-        let left_out = self.left_out.lock().clone();
+            read::tables(Input { plan, run: &self.shared, reader, budget: self.budget, skipped }, &probed).await?;
         if !left_out.is_empty() {
             found.values_mut().for_each(|rows| rows.retain(|row| !left_out.contains(&row.key)));
         }

@@ -17,8 +17,9 @@ use pg::{RowCheck, Value, WriteKind, Written};
 
 use super::{
     family::{self, Member},
+    fetch::Found,
     plan::RowChange,
-    read::{self, Found},
+    read,
     run::{Run, Tables},
     triggers::{Triggers, Untouched},
 };

@@ -1,6 +1,6 @@
 //! What functions ask of the session that runs them: statements, changes of the schema, blocks that may be undone.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use catalog::{
     CatalogSnapshot, Entered,
@@ -12,9 +12,16 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 
-use super::{Session, command::SchemaStatement, own, plan::PlanKind, portal::Running, transaction::State};
+use super::{
+    Session,
+    command::SchemaStatement,
+    own,
+    plan::{Linked, PlanKind},
+    portal::Running,
+    transaction::State,
+};
 use crate::{
-    row_engine::{Ask, Called, Caller, Reply, RowPlan, Within, run_within},
+    row_engine::{Ask, Call, Caller, Reply, RowPlan, Within, fire_within},
     work::Work,
 };
 
@@ -73,6 +80,14 @@ impl Caller for Session {
             }
         })
     }
+}
+
+/// What runs within another statement.
+pub(super) enum Called {
+    /// A statement of a function, with its parameters.
+    Statement(Vec<pg::Value>),
+    /// Triggers, by a plan of [`RowPlan::of_triggers`].
+    Triggers(pg::Firing),
 }
 
 /// No statement can say it.
@@ -166,25 +181,51 @@ impl Session {
         let now_us = self.open(false)?.now_us;
         let settings = FormatSettings { now_us, ..self.settings.format.clone() };
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
-        let work = Work {
+        let is_linked = plan.calls || Linked::of_plan(&plan) != Linked::No;
+        let mut work = Work {
             reader,
             params: &[],
             now_us,
             settings: &settings,
             eager: true,
             locking: Some(self.locking(&within.sql)?),
-            links: Some(self.links(&within.sql)?),
+            links: is_linked.then(|| self.links(&within.sql)).transpose()?,
             row_ids: gateway.row_ids(),
             sequences: &backend.sequences,
             plant: gateway.plant(),
         };
         let depth = self.settings.frames();
-        let done = run_within(&Arc::new(plan), called, &work, (&backend, within), self).await;
+        let (plan, call) = (Arc::new(plan), Call { parameters: &[], within: &within.deeper(), backend: &backend });
+        let done = match called {
+            Called::Statement(parameters) => {
+                self.run_inner(&plan, &mut work, &Call { parameters: &parameters, ..call }).await
+            }
+            Called::Triggers(firing) => {
+                fire_within(&plan, &work, (&call, firing), self).await.map(|()| (0, Vec::new()))
+            }
+        };
         self.leave_frames(depth);
         let (count, rows) = done?;
         drop(work);
         self.commit_filling(filling).await?;
         Ok((rows, count as u64))
+    }
+
+    /// A statement of a function has no cached plan. So the gateway remembers by its scans that its rows were many.
+    async fn run_inner(
+        &mut self,
+        plan: &Arc<RowPlan>,
+        work: &mut Work<'_>,
+        call: &Call<'_>,
+    ) -> SqlResult<(usize, pg::Rows)> {
+        let scans = plan.main().map_or(&[][..], |part| &part.scans);
+        let was_large = self.gateway.statistics().is_large(scans);
+        let large = AtomicBool::new(was_large || self.settings.computes_by_columns());
+        let given = self.by_size(plan, &large, work, call).await;
+        if large.into_inner() && !was_large && !self.settings.computes_by_columns() {
+            self.gateway.statistics().note_large(scans);
+        }
+        given?.all().await
     }
 
     /// Runs a statement that is no query: how many rows it has written.

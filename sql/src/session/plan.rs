@@ -149,6 +149,10 @@ impl Linked {
 }
 
 impl Linked {
+    /// Of the writes of a plan of the row engine.
+    pub fn of_plan(plan: &RowPlan) -> Self {
+        plan.changes().map(Linked::of_rows).max().unwrap_or(Linked::No)
+    }
     fn of_rows(change: &RowChange) -> Self {
         let of = |table: &TableDescriptor| {
             let place = |at: &usize| table.position(&change.table.columns[*at].name);
@@ -216,7 +220,7 @@ impl StatementPlan {
 
     fn rows(plan: RowPlan, catalog: &CatalogSnapshot) -> Self {
         let writes = plan.parts.iter().any(|part| part.statement.write().is_some());
-        let linked = plan.changes().map(Linked::of_rows).max().unwrap_or(Linked::No);
+        let linked = Linked::of_plan(&plan);
         // What a function writes is known when it runs.
         let (linked, mode) = if plan.calls { (Linked::Keys, Mode::RowExclusive) } else { (linked, Mode::AccessShare) };
         let mut tables: Vec<(u32, Mode)> = plan.tables.iter().map(|(_, table)| (table.id, mode)).collect();

@@ -36,7 +36,7 @@ use crate::{
     counters::{Counter, statements},
     dml::{Isolation, Links, RowLocking, locking},
     keyplan::{KeyPlan, run as keyrun},
-    row_engine::{self, Given, RowPlan},
+    row_engine::{self, Around, Budget, Call, Given, RowPlan, Within},
     statement::parse_one,
     work::Work,
 };
@@ -412,7 +412,7 @@ impl Session {
             },
             PlanKind::Rows(plan) => {
                 let depth = self.settings.frames();
-                let running = Box::pin(self.run_rows(plan, &statement.large, &mut work, single, shape)).await;
+                let running = Box::pin(self.run_rows(plan, &statement.large, &mut work, shape)).await;
                 // The functions of a cancelled statement never leave their frames.
                 self.leave_frames(depth);
                 let given_back = guarded(self, Box::pin(backend.sequences.give_back().map(Ok))).await;
@@ -425,59 +425,63 @@ impl Session {
         Ok(running)
     }
 
-    /// Runs a plan of the row engine: over rows in memory while they are few, otherwise over columns if these take it.
+    /// Runs the client's plan of the row engine.
     async fn run_rows(
         &mut self,
         plan: &Arc<RowPlan>,
         large: &AtomicBool,
         work: &mut Work<'_>,
-        single: bool,
         shape: Arc<RowShape>,
     ) -> SqlResult<Running> {
-        let (guard, backend) = (self.guard(), Arc::clone(&self.backend));
-        let clock = Arc::clone(&self.gateway.config().clock);
-        let statistics = Arc::clone(self.gateway.statistics());
-        let kind = plan.change().map(|change| change.kind).or(plan.told.kind);
-        let tag = |rows: &keyrun::Rows| match (plan.told.tag, kind) {
+        let (parameters, backend) = (row_engine::parameters(plan, work)?, Arc::clone(&self.backend));
+        let call = Call { parameters: &parameters, within: &Within::client(&plan.sql), backend: &backend };
+        let guard = self.guard();
+        let (count, rows) = match guard.run(Box::pin(self.by_size(plan, large, work, &call))).await? {
+            Given::Stream(rows, _) => return Ok(stream(shape, Source::Query(rows))),
+            Given::Batches(batches, _) => return Ok(given(shape, batches)),
+            Given::Rows(count, rows) => (count, rows),
+        };
+        let tag = match (plan.told.tag, plan.change().map(|change| change.kind).or(plan.told.kind)) {
             (Some(tag), _) => Tag::Fixed(tag.to_owned()),
-            (None, Some(kind)) => Tag::Fixed(row_tag(kind, rows.count)),
+            (None, Some(kind)) => Tag::Fixed(row_tag(kind, count)),
             (None, None) => Tag::Select,
         };
-        let written = || work.reader.main().write_count();
-        let before = written();
-        if !large.load(Ordering::Relaxed) {
-            let run = row_engine::run(plan, work, (&backend, row_engine::FIRST_BYTES), self);
-            match guard.run(Box::pin(run)).await {
-                Ok(rows) => {
-                    let tag = tag(&rows);
-                    return Ok(few(shape, rows, tag));
-                }
+        let facts = row_engine::facts(plan, work.settings, work.now_us, &backend);
+        Ok(few(shape, row_engine::shown(plan, count, rows, &facts)?, tag))
+    }
+
+    /// Runs a plan over rows in memory while they are few, otherwise over columns if these take it. `large` remembers that the rows were many.
+    pub(super) async fn by_size(
+        &mut self,
+        plan: &Arc<RowPlan>,
+        large: &AtomicBool,
+        work: &mut Work<'_>,
+        call: &Call<'_>,
+    ) -> SqlResult<Given> {
+        let gateway = Arc::clone(&self.gateway);
+        let (clock, is_clients) = (&gateway.config().clock, call.within.depth == 0);
+        let before = work.reader.main().write_count();
+        if !large.load(Ordering::Relaxed) && (is_clients || plan.may_use_columns()) {
+            match Box::pin(row_engine::run(plan, work, (call, Budget::First), self)).await {
                 Err(error)
                     if row_engine::is_limit(&error)
-                        && written() == before
-                        && self.transaction.procedure_catalog.is_none() =>
+                        && work.reader.main().write_count() == before
+                        && (!is_clients || self.transaction.procedure_catalog.is_none()) =>
                 {
                     large.store(true, Ordering::Relaxed);
                 }
-                Err(error) => return Err(error),
+                done => return done.map(|(count, rows)| Given::Rows(count, rows)),
             }
         }
-        let run = row_engine::by_columns(plan, work, (&backend, &clock, &statistics), self);
-        match guard.run(Box::pin(run)).await {
-            Ok(Given::Stream(rows)) => return Ok(stream(shape, Source::Query(rows))),
-            Ok(Given::Batches(batches)) => return Ok(given(shape, batches)),
-            Ok(Given::Rows(rows)) => {
-                let tag = tag(&rows);
-                return Ok(few(shape, rows, tag));
-            }
+        let around = Around { clock, statistics: gateway.statistics() };
+        match Box::pin(row_engine::by_columns(plan, work, (call, around), self)).await {
             Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {}
-            Err(error) => return Err(error),
+            given => return given,
         }
-        let _turn = guard.run(async { Ok(row_engine::turn(!single, &*clock).await) }).await?;
-        let run = row_engine::run(plan, work, (&backend, row_engine::MAX_BYTES), self);
-        let rows = guard.run(Box::pin(run)).await?;
-        let tag = tag(&rows);
-        Ok(few(shape, rows, tag))
+        // A statement of a function must not wait for the turn of the statement around it.
+        let _turn = if is_clients { row_engine::turn(work.eager, &**clock).await } else { None };
+        let (count, rows) = Box::pin(row_engine::run(plan, work, (call, Budget::Full), self)).await?;
+        Ok(Given::Rows(count, rows))
     }
 
     /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot older than a table's present form.

@@ -9,7 +9,8 @@ use sqlparser::ast::{Statement, Truncate};
 use super::{Session, command::SchemaStatement, portal::Running};
 use crate::{
     ddl::truncate,
-    row_engine::{Called, RowPlan, Within},
+    row_engine::{RowPlan, Within},
+    session::calls::Called,
 };
 
 impl Session {

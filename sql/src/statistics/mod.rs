@@ -13,7 +13,7 @@
 mod sample;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     num::NonZeroUsize,
     sync::Arc,
     time::Duration,
@@ -45,6 +45,8 @@ pub(crate) const LEAST_ROWS: u64 = 1000;
 const CACHED_FOR: Duration = Duration::from_secs(10);
 /// Tables whose samples a gateway keeps: 64 MiB at most.
 const CACHED_TABLES: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
+/// Statements of functions that a gateway remembers as large. Each statement of a function is compared with all of them.
+const LARGE_STATEMENTS: usize = 64;
 /// Between two looks for changed tables: PostgreSQL's `autovacuum_naptime`.
 const NAP: Duration = Duration::from_secs(60);
 /// A table is analysed again after so many changes and a tenth of its rows, as by PostgreSQL's autovacuum.
@@ -74,6 +76,8 @@ pub struct Statistics {
     /// The ids of joined tables that have no statistics.
     missing: Mutex<BTreeSet<u32>>,
     wanted: Notify,
+    /// The scans of functions' statements that have read many rows, the oldest first.
+    large: Mutex<VecDeque<Vec<pg::Scan>>>,
 }
 
 /// The stored statistics of a table, if it was ever analysed.
@@ -112,7 +116,22 @@ impl Statistics {
             counters,
             missing: Mutex::default(),
             wanted: Notify::new(),
+            large: Mutex::default(),
         }
+    }
+
+    /// A statement with these scans has read many rows lately.
+    pub(crate) fn is_large(&self, scans: &[pg::Scan]) -> bool {
+        self.large.lock().iter().any(|known| known == scans)
+    }
+
+    /// Remembers such a statement.
+    pub(crate) fn note_large(&self, scans: &[pg::Scan]) {
+        let mut large = self.large.lock();
+        if large.len() == LARGE_STATEMENTS {
+            large.pop_front();
+        }
+        large.extend((!scans.is_empty()).then(|| scans.to_vec()));
     }
 
     async fn of_table(&self, storage_id: u32) -> SqlResult<Option<Arc<TableStatistics>>> {

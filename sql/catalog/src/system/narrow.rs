@@ -109,7 +109,7 @@ impl<'a> Places<'a> {
                     Value::Array(array) => keys(array.values.iter().flatten())?,
                     value => keys(std::iter::once(value))?,
                 },
-                Source::Computed(_) => return None,
+                Source::Computed(_) | Source::Recursion { .. } => return None,
                 Source::Column { scan, column } => {
                     let (table, rows) = (places[*scan]?, done[*scan].as_ref()?);
                     let (column, all) = (self.column(table, *column)?, self.tables[table].1.rows());
@@ -154,17 +154,11 @@ mod tests {
         };
         let (first, second) = (wanted(1, &relations), wanted(2, &schemas));
         let scans = [
-            Scan {
-                table: 1,
-                only: false,
-                conditions: Vec::new(),
-                equal: vec![(2, Source::Column { scan: 1, column: 0 })],
-            },
+            Scan { table: 1, equal: vec![(2, Source::Column { scan: 1, column: 0 })], ..Scan::default() },
             Scan {
                 table: 2,
-                only: false,
-                conditions: Vec::new(),
                 equal: vec![(1, Source::Values(19, vec![Value::Text("b".to_owned())]))],
+                ..Scan::default()
             },
         ];
         let tables = [(&first, Arc::new(relations)), (&second, Arc::new(schemas))];
