@@ -164,6 +164,31 @@ MERGE INTO counted USING (VALUES (20)) new (id) ON false WHEN NOT MATCHED THEN I
 INSERT INTO counted_view VALUES (30);
 SELECT * FROM counted ORDER BY id;
 
+SELECT regexp_replace('Écoles ÉTÉ', '[à-é-]', '_', 'gi'), regexp_replace('É', 'é', '_', 'ic'), regexp_match('ЯблокО', 'я([^Ж]+)о\.?', 'i'), regexp_like('É', '[^é]', 'i');
+SELECT regexp_matches('Éé', 'é', 'gi'), regexp_split_to_table('1É2', '[[:space:]é]', 'i'), regexp_count('Éé', 'é', 1, 'i');
+
+-- A function in SQL may call itself. A dump names the functions of a GIN index with their schema.
+CREATE FUNCTION s.depth(n int) RETURNS int LANGUAGE sql AS 'SELECT CASE WHEN n > 0 THEN 1 + s.depth(n - 1) ELSE 0 END';
+CREATE FUNCTION s.broken(n int) RETURNS int LANGUAGE sql AS 'SELECT s.broken(n, 1)';
+SELECT s.depth(3);
+CREATE FUNCTION listed(words short[]) RETURNS text[] LANGUAGE sql IMMUTABLE AS 'SELECT words::text[]';
+SET client_min_messages = warning;
+CREATE INDEX by_words ON counted USING gin (listed(words), (ARRAY[id, id + 1])) WITH (fastupdate = off) WHERE id > 0;
+SET search_path = '';
+SELECT pg_get_indexdef(oid), pg_get_indexdef(oid, 1, true), pg_get_expr(indpred, indrelid), reloptions
+  FROM pg_class JOIN pg_index ON indexrelid = oid WHERE relname = 'by_words';
+RESET search_path;
+
+-- What pgAdmin asks when it connects, and DataGrip when it refreshes.
+SELECT gss_authenticated, encrypted FROM pg_stat_gssapi WHERE pid = pg_backend_pid();
+SELECT txid_current() % 4294967296 AS seen \gset
+CREATE TABLE fresh ();
+SELECT relname FROM pg_class WHERE relname = 'fresh' AND age(xmin) <= age(:'seen'::xid);
+CREATE ROLE tools_reader;
+COMMENT ON ROLE tools_reader IS 'reads';
+SELECT shobj_description('tools_reader'::regrole, 'pg_authid');
+DROP ROLE tools_reader;
+
 \c postgres
 DROP DATABASE tools;
 SELECT count(*) FROM pg_shdescription WHERE description = 'for tools';

@@ -59,6 +59,8 @@ pub struct IndexClauses {
     pub keys: Vec<KeyClauses>,
     /// The names of the columns of INCLUDE.
     pub included: Vec<String>,
+    /// The storage parameters of WITH, each as `name=value`.
+    pub parameters: Vec<String>,
 }
 
 impl SpecialIndex {
@@ -67,7 +69,11 @@ impl SpecialIndex {
         let Ok(Some(Statement::CreateIndex(create))) =
             Parser::parse_sql(&PostgreSqlDialect {}, &self.definition).map(|mut all| all.pop())
         else {
-            return IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], included: Vec::new() };
+            return IndexClauses {
+                keys: vec![KeyClauses::default(); self.keys.len()],
+                included: Vec::new(),
+                parameters: Vec::new(),
+            };
         };
         let keys = create.columns.iter().map(|key| {
             let (options, class) = (&key.column.options, key.operator_class.as_ref());
@@ -75,6 +81,8 @@ impl SpecialIndex {
             let class = class.and_then(|name| RelationName::new(name).ok());
             KeyClauses { class, descending, nulls_first: options.nulls_first.unwrap_or(descending) }
         });
-        IndexClauses { keys: keys.collect(), included: create.include.iter().map(folded).collect() }
+        let parameters =
+            create.with.iter().map(|said| said.to_string().replace([' ', '\''], "").to_lowercase()).collect();
+        IndexClauses { keys: keys.collect(), included: create.include.iter().map(folded).collect(), parameters }
     }
 }

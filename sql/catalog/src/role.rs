@@ -130,6 +130,9 @@ pub struct Role {
     /// The password does not count after, in microseconds since 1970 UTC; `i64::MAX` for infinity.
     #[prost(sint64, optional, tag = "12")]
     pub valid_until_us: Option<i64>,
+    /// COMMENT ON ROLE.
+    #[prost(string, optional, tag = "13")]
+    pub comment: Option<String>,
 }
 
 /// The verifier is nobody's business.
@@ -165,6 +168,7 @@ pub struct Roles {
 impl Default for Roles {
     fn default() -> Self {
         let postgres = Role {
+            comment: None,
             oid: POSTGRES_OID,
             name: POSTGRES.to_owned(),
             superuser: true,

@@ -84,6 +84,19 @@ fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     found
 }
 
+/// JDBC passes a parameter of type `void` for each result of `{? = call f(?)}`. PostgreSQL leaves such an argument out (`ParseFuncOrColumn`).
+fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
+    let is_void = |argument: &Option<Node>| {
+        let Some(Node::ParamRef(parameter)) = argument else { return false };
+        usize::try_from(parameter.number - 1).is_ok_and(|at| declared.get(at) == Some(&oid::VOID))
+    };
+    each_node(statement, &mut |node| {
+        if let Node::FuncCall(call) = node {
+            call.args.retain(|argument| !is_void(argument));
+        }
+    });
+}
+
 /// What rules make of a statement, and the error of COPY for it.
 type Ruled = (Vec<(Statement, bool)>, Option<Error>);
 
@@ -102,6 +115,9 @@ impl Statement {
         }
         if base_type::has_text(names.catalog()) {
             base_type::mark_casts(node.to_mut());
+        }
+        if declared.contains(&oid::VOID) {
+            drop_void_arguments(node.to_mut(), declared);
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {

@@ -140,6 +140,16 @@ impl Names {
         names.shown_expression(&stored, oid, schemas)
     }
 
+    /// The same of an expression of any type.
+    pub fn shown_value(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
+        let ShownExpression { plain, pretty } = self.shown_check(table, &format!("num_nulls({expr}) = 0"), schemas)?;
+        let argument = |text: &str| {
+            let inner = text.split_once("num_nulls(").and_then(|(_, rest)| rest.rsplit_once(") = 0"));
+            inner.map(|(inner, _)| inner.to_owned()).ok_or_else(|| Error::internal("an expression without a text"))
+        };
+        Ok(ShownExpression { plain: argument(&plain)?, pretty: argument(&pretty)? })
+    }
+
     /// An index that `statement` makes, unless it is there.
     pub fn shown_index(&self, name: &str, statement: &str, schemas: &[String]) -> Result<ShownIndex> {
         const PG_GET_INDEXDEF: u32 = 2507;

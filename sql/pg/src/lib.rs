@@ -19,8 +19,8 @@
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
-//!   own  sizes  system  once  scans  locators  lookups      what FlareDB answers otherwise than they do
-//!   leading  postponed                                      which rows a query needs, and when it computes its columns
+//!   own  sizes  caseless  system  once  scans  lookups      what FlareDB answers otherwise than they do
+//!   leading  postponed  locators                            which rows a query needs, and when it computes its columns
 //!   host  statement  tree  names  types  facts              data
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
@@ -37,6 +37,7 @@ pub mod alter_table;
 mod analysis;
 pub mod authority;
 mod calls;
+mod caseless;
 pub mod comment;
 pub mod computation;
 pub mod copy;

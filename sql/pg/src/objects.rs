@@ -15,7 +15,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::{
     Lexer,
-    nodes::{ConstrType, Node},
+    nodes::{ConstrType, CreateFunctionStmt, Node},
     token,
 };
 use rupg_types::oid;
@@ -444,6 +444,13 @@ impl Names {
         if facts.check_bodies && defined.result.as_ref().is_err_and(is_sorted_cast) {
             return self.run(parsed, &Facts { check_bodies: false, ..facts.clone() });
         }
+        // A body in SQL may call its own function, so it is checked again once the function exists.
+        if let (Node::CreateFunctionStmt(create), Err(error)) = (&parsed.node, &defined.result)
+            && facts.check_bodies
+            && error.state() == SqlState::UNDEFINED_FUNCTION
+        {
+            return self.run_recursive(parsed, create, facts);
+        }
         defined.result.map_err(fifteen::worded)?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
@@ -457,6 +464,18 @@ impl Names {
                 rupg_analyze::Message::Warning(error) => error,
             })
             .collect())
+    }
+
+    /// Makes a function without checking its body, and then checks the body beside the function.
+    fn run_recursive(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
+        let mut made = self.clone();
+        let notices = made.run(parsed, &Facts { check_bodies: false, ..facts.clone() })?;
+        let again = Node::CreateFunctionStmt(Box::new(CreateFunctionStmt { replace: true, ..create.clone() }));
+        let mut checked = Catalog::clone(made.catalog());
+        let defined = rupg_analyze::define(&again, parsed.text(), &Here::naming(facts, &made), &mut checked, OWNER);
+        defined.result.map_err(fifteen::worded)?;
+        *self = made;
+        Ok(notices)
     }
 }
 

@@ -14,7 +14,7 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid::TEXT};
 
 use crate::{
-    Host, Names, SqlState, extensions, fifteen, interrupt,
+    Host, Names, SqlState, caseless, extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
     json_subscripts, partition_tree, sizes, standard, walk,
 };
@@ -43,6 +43,8 @@ enum Run {
     Amended(fn(Value) -> Value),
     /// With its texts in lower case. The crates behind the door fold ASCII letters only.
     Caseless,
+    /// Unchanged, but for the pattern: see [`caseless`].
+    Flagged,
     /// From values of these types.
     Typed(fn(&[u32], &[Value]) -> Result<Value>),
     /// Rows of JSON.
@@ -62,6 +64,8 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (json_subscripts::SET_ELEMENT_OID, Run::Typed(|_, arguments| json_subscripts::set_element(arguments))),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
+    // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
+    (1181, Run::Typed(|_, _| Ok(Value::Int4(0)))),
     (5028, Run::Typed(in_hash_partition)),
     (1738, Run::Fifteen(fifteen::power)),
     (1739, Run::Fifteen(fifteen::power)),
@@ -119,6 +123,7 @@ fn replacement(function: u32) -> Option<Run> {
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
         .or_else(|| CASELESS.contains(&function).then_some(Run::Caseless))
         .or_else(|| sizes::estimate(function).map(Run::Sized))
+        .or_else(|| caseless::flags_place(function).map(|_| Run::Flagged))
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
@@ -203,7 +208,8 @@ pub(crate) fn register() {
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
-            let is_known = rupg_func::kernel(row.oid).is_some() || sizes::estimate(row.oid).is_some();
+            let is_known = rupg_func::kernel(row.oid).is_some()
+                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Flagged));
             let (name, namespace) = if is_known { ("", row.namespace) } else { (row.name, NAMESPACE) };
             builtin::add_system_proc(ProcRow { oid: row.oid + OFFSET, lang: HANDED_OUT, name, namespace, ..*row });
         }
@@ -293,21 +299,24 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         return Ok(values);
     }
     let oid = original(function);
+    let arguments = &*caseless::arguments(oid, arguments);
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
     let newer = || kernel(arguments);
+    let unchanged = || match rupg_func::set_kernel(oid) {
+        Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
+        None => newer().map(|value| vec![value]),
+    };
     let value = match replacement(oid) {
+        Some(Run::Flagged) => return unchanged(),
         Some(Run::Set(run)) => return Ok(run(arguments)),
         Some(Run::SessionSet(run)) => return run(arguments, around.host),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Run::Sized(estimate)) => {
             interrupt::reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
-            match rupg_func::set_kernel(oid) {
-                Some(set) => return Ok(set(call, arguments)?.into_iter().flatten().collect()),
-                None => newer()?,
-            }
+            return unchanged();
         }
         Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
@@ -336,6 +345,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Fifteen(_)
         | Run::Amended(_)
         | Run::Caseless
+        | Run::Flagged
         | Run::Sized(_)
         | Run::Typed(_)
         | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),

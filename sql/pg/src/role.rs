@@ -123,6 +123,13 @@ pub enum RoleStatement {
         /// The command tag.
         tag: &'static str,
     },
+    /// COMMENT ON ROLE.
+    Comment {
+        /// The role.
+        role: String,
+        /// `None` removes the comment.
+        text: Option<String>,
+    },
     /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
     LoginRules(Option<String>),
     /// DROP ROLE.
@@ -141,6 +148,7 @@ impl RoleStatement {
         let mut next = || lexer.next_token().map_or(0, |token| token.kind);
         match (next(), next()) {
             (token::GRANT | token::REVOKE, _) | (token::ALTER, token::DATABASE | token::SYSTEM_P) => true,
+            (token::COMMENT, token::ON) => next() == token::ROLE,
             (first, second) => matches!(first, token::CREATE | token::ALTER | token::DROP) && is_role(second),
         }
     }
@@ -169,6 +177,10 @@ impl RoleStatement {
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
                 RoleStatement::Rename { role: said(&rename.subname), to: said(&rename.newname) }
+            }
+            Node::CommentStmt(comment) if let Some(Node::String(role)) = &comment.object => {
+                let text = Some(said(&comment.comment)).filter(|text| !text.is_empty());
+                RoleStatement::Comment { role: role.to_string(), text }
             }
             Node::DropRoleStmt(drop) => {
                 let mut roles = Vec::new();

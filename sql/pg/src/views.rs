@@ -136,7 +136,7 @@ mod tests {
     use crate::{Facts, Names, Statement};
 
     /// Views whose rows come from outside, or that are empty.
-    const APART: usize = 36;
+    const APART: usize = 35;
 
     #[test]
     fn every_view_gives_its_columns() {

@@ -77,3 +77,6 @@ CREATE VIEW pg_timezone_names AS
 
 CREATE VIEW pg_timezone_abbrevs AS
     SELECT abbrev, utc_offset, is_dst FROM pg_timezone_abbrevs_abbrevs();
+
+CREATE VIEW pg_stat_gssapi AS
+    SELECT pid, false AS gss_authenticated, NULL::text AS principal, false AS encrypted FROM pg_stat_activity;

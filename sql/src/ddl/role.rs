@@ -69,6 +69,13 @@ pub fn run(
             set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment)?;
             tag
         }
+        RoleStatement::Comment { role, text } => {
+            let role = altered(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
+            let lacks = lacks_create_role(&catalog);
+            refuse(&catalog, &[(role.superuser, "must be superuser"), (lacks, "must have CREATEROLE privilege")])?;
+            role.comment.clone_from(text);
+            "COMMENT"
+        }
         RoleStatement::LoginRules(text) => {
             refuse(&catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
             text.as_deref().map(parse_rules).transpose()?;

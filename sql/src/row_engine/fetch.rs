@@ -156,7 +156,7 @@ impl Wanted<'_> {
         let mut passes = self.sieve.passes(given)?;
         for (at, values) in self.equal.iter().filter_map(|(column, values)| Some((self.position(*column)?, values))) {
             let of = self.table.columns[at].column_type;
-            let Some(values) = as_keys(values, of.pg_type).filter(|_| !of.is_opaque()) else { continue };
+            let Some(values) = as_keys(values, of).filter(|_| !of.is_opaque()) else { continue };
             let values: HashSet<BytesMut> = values.iter().map(|value| encoded(value, of)).collect();
             for (passes, row) in passes.iter_mut().zip(rows.clone()) {
                 *passes = *passes && !row[at].is_null() && values.contains(&encoded(&row[at], of));

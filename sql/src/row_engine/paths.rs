@@ -71,10 +71,14 @@ pub(super) fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Op
 }
 
 /// Values as a key column of this type holds them. `None` if one does not fit.
-pub(super) fn as_keys(values: &[(PgType, Datum)], to: PgType) -> Option<Vec<Datum>> {
-    let held = |(own, value): &(PgType, Datum)| match *own == to {
-        true => Some(value.clone()),
-        false => cast(value.clone(), to.plain(), true, &FormatSettings::default()).ok(),
+pub(super) fn as_keys(values: &[(PgType, Datum)], to: ColumnType) -> Option<Vec<Datum>> {
+    let held = |(own, value): &(PgType, Datum)| match value {
+        // Only `character(n)` is stored without its trailing blanks.
+        Datum::Text(text) if to.pg_type == PgType::Bpchar => {
+            to.max_characters().map(|_| Datum::text(text.as_str().trim_end_matches(' ')))
+        }
+        _ if *own == to.pg_type => Some(value.clone()),
+        _ => cast(value.clone(), to.pg_type.plain(), true, &FormatSettings::default()).ok(),
     };
     values.iter().map(held).collect()
 }
@@ -82,7 +86,7 @@ pub(super) fn as_keys(values: &[(PgType, Datum)], to: PgType) -> Option<Vec<Datu
 impl Limits {
     /// Adds what tests say of a value of this type. The keys of opaque values have another order than the values.
     fn with<'a>(mut self, tests: impl Iterator<Item = &'a Test>, of: ColumnType) -> Self {
-        let held = |oid: u32, values: &[Value]| as_keys(&typed(oid, values.iter())?, of.pg_type);
+        let held = |oid: u32, values: &[Value]| as_keys(&typed(oid, values.iter())?, of);
         let one = |oid: u32, value: &Value| held(oid, std::slice::from_ref(value))?.pop().filter(|_| !of.is_opaque());
         for test in tests {
             match test {
@@ -106,7 +110,7 @@ impl Known<'_> {
         let Some(place) = self.table.visible().position(|(known, _)| known == at) else { return Limits::default() };
         let of = self.table.columns[at].column_type;
         let lists = self.equal.iter().filter(|(column, _)| *column == place).map(|(_, values)| values);
-        let equal = lists.min_by_key(|values| values.len()).and_then(|values| as_keys(values, of.pg_type));
+        let equal = lists.min_by_key(|values| values.len()).and_then(|values| as_keys(values, of));
         Limits { equal, ..Limits::default() }.with(tests_of(self.tests, place), of)
     }
 

@@ -2,9 +2,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use sql::{Session, SqlResult, Step, types::Datum};
-
-use super::support::{connect, gateway, local};
+use super::support::{connect, gateway, local, rows};
 
 /// The functions that a statement can call, with their arguments. Those of I/O and of access methods are left out, and those that would do
 /// something.
@@ -37,23 +35,6 @@ const STANDS_FOR: [(&str, &str); 12] = [
     ("\"any\"", "integer"),
     ("\"char\"", "\"char\""),
 ];
-
-async fn rows(session: &mut Session, sql: &str) -> SqlResult<Vec<Vec<String>>> {
-    session.simple(sql).await?;
-    let mut found = Vec::new();
-    while let Some(step) = session.next().await? {
-        if let Step::Rows(batch) = step {
-            for row in 0..batch.len() {
-                let text = |at| match batch.datum(row, at)? {
-                    Datum::Text(text) => Ok(text.as_str().to_owned()),
-                    _ => Ok(String::new()),
-                };
-                found.push((0..batch.width()).map(text).collect::<SqlResult<_>>()?);
-            }
-        }
-    }
-    Ok(found)
-}
 
 fn call(name: &str, kind: &str, types: &[&str]) -> String {
     let argument = |of: &&str| {

@@ -6,5 +6,6 @@ mod foreign_keys;
 mod functions;
 mod indexes;
 mod paths;
+mod scans;
 mod session;
 mod support;

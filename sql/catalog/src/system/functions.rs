@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pg::{Address, ObjectKind, Shown, ShownIndex, Value};
+use pg::{Address, ObjectKind, Shown, Value};
 
 use super::{
-    PG_CATALOG, inquiry,
+    PG_CATALOG, indexes, inquiry,
     made::{self, Description},
     oids, pg_type,
 };
@@ -13,7 +13,7 @@ use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor,
     annotation::Topic,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor, SpecialIndex},
+    descriptor::{IndexColumn, IndexDescriptor},
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
     names,
@@ -149,9 +149,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
     ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("shobj_description", |names, a| {
-        let comments = &names.0.roles().database_comments;
-        let found = comments.iter().find(|(id, _)| Some(oids::database(**id)) == number(&a[0]));
-        Ok(found.filter(|_| text(&a[1]) == "pg_database").map_or(Datum::Null, |(_, text)| Datum::text(text.as_str())))
+        let mut comments = super::pg_shdescription::comments(&names.0);
+        let found = comments.find(|((class, _), subject, _)| Some(*subject) == number(&a[0]) && text(&a[1]) == *class);
+        Ok(found.map_or(Datum::Null, |(.., comment)| Datum::text(comment)))
     }),
 ];
 
@@ -458,7 +458,7 @@ impl Names {
             .into_iter()
             .flat_map(|table| table.special_indexes.iter().map(move |index| (table, index)));
         let (table, index) = special.find(|(_, index)| index.id == id)?;
-        let mut shown = special_definition(&self.0, table, index);
+        let mut shown = indexes::shown(&self.0, table, index);
         shown.columns.extend(index.clauses().included.iter().map(|name| quoted(name)));
         Some((shown.columns, if pretty { shown.definition.pretty } else { shown.definition.plain }))
     }
@@ -570,28 +570,6 @@ fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
 /// The CREATE INDEX that would make a primary key's index.
 pub fn primary_index_definition(table: &TableDescriptor) -> String {
     definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), "")
-}
-
-/// An index over expressions, of some rows or of another kind than btree, as PostgreSQL shows it.
-pub fn special_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
-    let definition = index.statement(table);
-    let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
-    let shown =
-        names::of_table(table, snapshot).and_then(|names| Ok(names.shown_index(&index.name, &definition, &schemas)?));
-    shown.unwrap_or_else(|error: SqlError| {
-        // The engine behind the door knows btree and hash.
-        if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED && definition.contains(" USING btree ") {
-            tracing::error!(index = index.name, %error, "an index could not be shown as PostgreSQL does");
-        }
-        let columns = index.keys.iter().map(|key| key.expr.clone()).collect();
-        let classes = snapshot.of_kind(ObjectKind::OperatorClass);
-        let definition = classes.filter(|class| schemas.contains(&class.schema)).fold(definition, |text, class| {
-            let name = quoted(&class.name);
-            text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
-        });
-        let definition = pg::ShownExpression { plain: definition.clone(), pretty: definition };
-        ShownIndex { definition, columns, expressions: None, predicate: None }
-    })
 }
 
 /// What stands behind the key of an index.

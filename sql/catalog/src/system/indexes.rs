@@ -1,14 +1,16 @@
 //! Primary keys, plain indexes and special indexes in one form, for the system tables. PURE.
 
+use pg::{ObjectKind, ShownExpression, ShownIndex};
 use sqlparser::ast::Expr;
 
 use super::oids;
 use crate::{
-    TableDescriptor,
+    CatalogSnapshot, TableDescriptor,
     annotation::Topic,
     descriptor::{IndexDescriptor, SpecialIndex, SpecialKey},
     expression::{self, KeyClauses},
-    name::{RelationName, folded},
+    name::{RelationName, folded, quoted},
+    names,
     types::ColumnType,
 };
 
@@ -105,5 +107,57 @@ fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
         valid: index.public,
         special: Some(index),
         ..primary(oids::of(index.id), &index.name, columns)
+    }
+}
+
+/// An index over expressions, of some rows or of another kind than btree, as PostgreSQL shows it.
+pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
+    let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
+    let (definition, names) = (index.statement(table), names::of_table(table, snapshot).ok());
+    // The crate `pg` knows btree and hash. Of another index it shows the expressions one by one.
+    if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
+        return shown;
+    }
+    let value = |text: &String| {
+        let shown = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
+        shown.unwrap_or_else(|| ShownExpression { plain: text.clone(), pretty: text.clone() })
+    };
+    let is_expression = |text: &String| table.visible().all(|(_, column)| quoted(&column.name) != *text);
+    let keys =
+        Vec::from_iter(index.keys.iter().map(|key| (&key.expr, is_expression(&key.expr).then(|| value(&key.expr)))));
+    let predicate = index.predicate.as_ref().map(value);
+    let classes = snapshot.of_kind(ObjectKind::OperatorClass).filter(|class| schemas.contains(&class.schema));
+    let definition = classes.fold(definition, |text, class| {
+        let name = quoted(&class.name);
+        text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
+    });
+    let both = |form: &dyn Fn(fn(&ShownExpression) -> &str) -> String| ShownExpression {
+        plain: form(|shown| &shown.plain),
+        pretty: form(|shown| &shown.pretty),
+    };
+    let written = |form: fn(&ShownExpression) -> &str| {
+        let said = index.predicate.as_ref().and_then(|said| definition.strip_suffix(&format!(" WHERE ({said})")));
+        let mut text = said.unwrap_or(&definition).to_owned();
+        let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')?)).unwrap_or_default();
+        for (said, shown) in &keys {
+            let (Some(at), shown) = (text[from..].find(*said), shown.as_ref().map_or(said.as_str(), form)) else {
+                break;
+            };
+            text.replace_range(from + at..from + at + said.len(), shown);
+            from += at + shown.len();
+        }
+        text + &predicate
+            .as_ref()
+            .filter(|_| said.is_some())
+            .map_or_else(String::new, |shown| format!(" WHERE {}", form(shown)))
+    };
+    let expressions = Vec::from_iter(keys.iter().filter_map(|(_, shown)| shown.as_ref()));
+    let list =
+        |form: fn(&ShownExpression) -> &str| Vec::from_iter(expressions.iter().map(|shown| form(shown))).join(", ");
+    ShownIndex {
+        definition: both(&written),
+        columns: keys.iter().map(|(said, shown)| shown.as_ref().map_or(*said, |shown| &shown.plain).clone()).collect(),
+        expressions: (!expressions.is_empty()).then(|| both(&list)),
+        predicate,
     }
 }

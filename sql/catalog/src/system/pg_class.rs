@@ -189,7 +189,10 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     ]);
     let members = partition_members(snapshot, table);
     for index in indexes::of(table) {
-        let options = pg::oids::id_of(index.oid).and_then(|id| table.annotation(Topic::Parameters, id));
+        let with = index.special.filter(|special| special.definition.contains(" WITH ("));
+        let said = with.map(|special| special.clauses().parameters.join(",")).filter(|said| !said.is_empty());
+        let options =
+            pg::oids::id_of(index.oid).and_then(|id| table.annotation(Topic::Parameters, id)).or(said.as_deref());
         let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };

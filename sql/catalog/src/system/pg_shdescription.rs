@@ -1,4 +1,4 @@
-//! `pg_shdescription`: comments on databases.
+//! `pg_shdescription`: comments on databases and roles.
 
 use super::{
     PG_CATALOG, oids,
@@ -6,17 +6,22 @@ use super::{
 };
 use crate::{CatalogSnapshot, error::SqlResult};
 
-/// `pg_class.oid` of `pg_database`.
-const PG_DATABASE: u32 = 1262;
+/// The name and the `pg_class.oid` of a shared system table.
+type Class = (&'static str, u32);
+
+/// Each comment, behind the table and the oid of its subject.
+pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (Class, u32, &str)> {
+    let roles = snapshot.roles();
+    let of_databases =
+        roles.database_comments.iter().map(|(id, said)| (("pg_database", 1262), oids::database(*id), said.as_str()));
+    of_databases
+        .chain(roles.all.iter().filter_map(|role| Some((("pg_authid", 1260), role.oid, role.comment.as_deref()?))))
+}
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdescription");
-    for (id, comment) in &snapshot.roles().database_comments {
-        rows.push(&[
-            ("objoid", oid(oids::database(*id))),
-            ("classoid", oid(PG_DATABASE)),
-            ("description", text(comment)),
-        ]);
+    for ((_, class), subject, comment) in comments(snapshot) {
+        rows.push(&[("objoid", oid(subject)), ("classoid", oid(class)), ("description", text(comment))]);
     }
     Ok(rows)
 }

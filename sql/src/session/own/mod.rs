@@ -58,9 +58,11 @@ const READERS: [(&[&str], Reader); 11] = [
         true => Ok(pg::DatabaseStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
         false => Ok(None),
     }),
-    (&["CREATE", "ALTER", "DROP", "GRANT", "REVOKE"], |sql, body| match pg::RoleStatement::is_begun_by(body) {
-        true => Ok(pg::RoleStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
-        false => Ok(None),
+    (&["CREATE", "ALTER", "DROP", "GRANT", "REVOKE", "COMMENT"], |sql, body| {
+        match pg::RoleStatement::is_begun_by(body) {
+            true => Ok(pg::RoleStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
+            false => Ok(None),
+        }
     }),
 ];
 

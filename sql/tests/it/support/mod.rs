@@ -6,7 +6,7 @@ pub mod random;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql::{Gateway, GatewayConfig, Session, Startup, query::scan::store::RowScan};
+use sql::{Gateway, GatewayConfig, Session, SqlResult, Startup, Step, query::scan::store::RowScan, types::Datum};
 
 /// A local kv layer with region borders at the first tables.
 pub fn local() -> kv::local::Local {
@@ -48,4 +48,22 @@ pub fn connect(gateway: &Arc<Gateway>) -> Session {
     let mut session = gateway.connect(startup).expect("the session is let in");
     session.take_parameter_changes();
     session
+}
+
+/// The rows of a statement. A value that is no text is empty.
+pub async fn rows(session: &mut Session, sql: &str) -> SqlResult<Vec<Vec<String>>> {
+    session.simple(sql).await?;
+    let mut found = Vec::new();
+    while let Some(step) = session.next().await? {
+        if let Step::Rows(batch) = step {
+            for row in 0..batch.len() {
+                let text = |at| match batch.datum(row, at)? {
+                    Datum::Text(text) => Ok(text.as_str().to_owned()),
+                    _ => Ok(String::new()),
+                };
+                found.push((0..batch.width()).map(text).collect::<SqlResult<_>>()?);
+            }
+        }
+    }
+    Ok(found)
 }
