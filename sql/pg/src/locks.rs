@@ -44,11 +44,12 @@ impl Statement {
 
     /// The rows that its locking clauses pick among these. 0A000 for one in a query that cannot run by itself.
     pub fn marked(&self, run: &Run, tables: &Tables) -> Result<Vec<Marked>> {
-        let (mut locking, mut waiting) = (Vec::new(), 0);
+        let (mut locking, mut waiting, mut below) = (Vec::new(), 0, Vec::new());
         visit(&self.query, &mut |query| {
             waiting += usize::from(!query.row_marks.is_empty());
+            below.extend(tree::marked_subqueries(query).map(std::ptr::from_ref));
             let paths = paths(query);
-            if !paths.is_empty() && !reads_around(query) {
+            if !paths.is_empty() && !reads_around(query) && !below.contains(&std::ptr::from_ref(query)) {
                 locking.extend(paths.into_iter().map(|path| (query.clone(), path)));
             }
         });
@@ -99,12 +100,15 @@ impl Statement {
 }
 
 /// The ways to the locking clauses that run with a query: its own, and those of subqueries in FROM that cannot run alone.
+/// A view below a locking clause is such a subquery, because the query's WHERE and LIMIT say which rows of the view are locked.
 ///
 /// A way lists the place of a relation for each level.
 fn paths(query: &Query) -> Vec<Vec<usize>> {
     let mut all = Vec::from_iter((!query.row_marks.is_empty()).then(Vec::new));
     for (at, relation) in query.relations.iter().enumerate() {
-        let inner = relation.subquery.iter().filter(|inner| reads_around(inner)).flat_map(|inner| paths(inner));
+        let is_marked = query.row_marks.iter().any(|mark| mark.relation == at);
+        let inner =
+            relation.subquery.iter().filter(|inner| is_marked || reads_around(inner)).flat_map(|inner| paths(inner));
         all.extend(inner.map(|rest| [vec![at], rest].concat()));
     }
     all

@@ -6,12 +6,12 @@
 
 use std::sync::Once;
 
-use rupg_analyze::{CastForm, Env, Expr, ExprKind, Func, FuncForm, Query};
+use rupg_analyze::{CastForm, Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
-use rupg_types::{Value, oid::TEXT};
+use rupg_types::{Array, Value, oid::TEXT};
 
 use crate::{
     Host, Names, SqlState, caseless, extensions, fifteen, interrupt,
@@ -45,8 +45,8 @@ enum Run {
     Caseless,
     /// Unchanged, but for the pattern: see [`caseless`].
     Flagged,
-    /// From values of these types.
-    Typed(fn(&[u32], &[Value]) -> Result<Value>),
+    /// From the values, their types and the settings.
+    Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// Rows of JSON.
     JsonRows(Form),
     /// Unchanged, once there is room for its result.
@@ -55,18 +55,22 @@ enum Run {
 
 /// `current_setting(text)` and `current_setting(text, boolean)`.
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
+/// `current_schema()`.
+const CURRENT_SCHEMA: u32 = 1402;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
 /// `pg_proc.oid` of the function that is replaced, and what runs instead.
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
-    (json_subscripts::SET_ELEMENT_OID, Run::Typed(|_, arguments| json_subscripts::set_element(arguments))),
+    (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
     // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
-    (1181, Run::Typed(|_, _| Ok(Value::Int4(0)))),
-    (5028, Run::Typed(in_hash_partition)),
+    (1181, Run::Called(|_, _| Ok(Value::Int4(0)))),
+    (CURRENT_SCHEMA, Run::Called(|call, _| Ok(said_schemas(call).into_iter().next().map_or(Value::Null, Value::Text)))),
+    (1403, Run::Called(current_schemas)),
+    (5028, Run::Called(in_hash_partition)),
     (1738, Run::Fifteen(fifteen::power)),
     (1739, Run::Fifteen(fifteen::power)),
     (2169, Run::Fifteen(fifteen::power)),
@@ -225,6 +229,9 @@ pub(crate) fn put_in(query: &mut Query) {
         expr.each_mut(0, &mut |expr, _| {
             // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
+            if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
+                expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
+            }
             let function = match &mut expr.kind {
                 ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
                 // The engine does not tell a handed out function that VARIADIC was said.
@@ -257,13 +264,15 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
+/// A call of a function that gives one value.
+pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
+    Func { oid, args, form: FuncForm::Call, variadic: false, retset: false }
+}
+
 /// For ILIKE ANY and ALL, where the engine calls only its own functions.
 fn lower_operands(operands: &mut [Expr]) {
     let [text, patterns] = operands else { return };
-    let lower = |text| {
-        let call = Func { oid: LOWER + OFFSET, args: vec![text], form: FuncForm::Call, variadic: false, retset: false };
-        Expr::new(ExprKind::Func(call), TEXT)
-    };
+    let lower = |text| Expr::new(ExprKind::Func(plain_call(LOWER + OFFSET, vec![text])), TEXT);
     *text = lower(text.clone());
     let element = Box::new(lower(Expr::new(ExprKind::CaseTest, TEXT)));
     patterns.kind = ExprKind::ArrayCoerce { arg: Box::new(patterns.clone()), element, form: CastForm::Implicit };
@@ -322,7 +331,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Amended(amend)) => amend(newer()?),
         // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
-        Some(Run::Typed(run)) => run(call.args, arguments)?,
+        Some(Run::Called(run)) => run(call, arguments)?,
         _ => value(function, arguments, around)?,
     };
     Ok(vec![value])
@@ -347,18 +356,18 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Caseless
         | Run::Flagged
         | Run::Sized(_)
-        | Run::Typed(_)
+        | Run::Called(_)
         | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
 }
 
 /// `satisfies_hash_partition(parent, modulus, remainder, key …)`.
-fn in_hash_partition(types: &[u32], arguments: &[Value]) -> Result<Value> {
+fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
     let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
         return Ok(Value::Bool(false));
     };
-    let key: Vec<(u32, Value)> = types.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
+    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
     Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
 }
 
@@ -370,6 +379,22 @@ fn lowered(value: &Value) -> Value {
             .filter_map(|letter| if letter.is_ascii() { Some(letter) } else { letter.to_lowercase().next() })
             .collect(),
     )
+}
+
+/// The search path without the temporary schema before it.
+fn said_schemas(call: &Call<'_>) -> Vec<String> {
+    call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
+}
+
+fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (mut schemas, said) = (call.session.schemas(), said_schemas(call));
+    let implicit = schemas.len() - said.len();
+    if arguments.first() != Some(&Value::Bool(true)) {
+        schemas = said;
+    } else if !schemas.iter().any(|schema| schema == "pg_catalog") {
+        schemas.insert(implicit, "pg_catalog".to_owned());
+    }
+    Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
 }
 
 fn is_custom(arguments: &[Value]) -> bool {

@@ -544,7 +544,7 @@ fn elements(list: &Expr, fits: impl Fn(u32) -> bool) -> Option<Source> {
 /// The elements of an array that is computed.
 fn unnested(list: &Expr, element: u32) -> Option<Source> {
     let args = vec![is_stable(list).then(|| list.clone())?];
-    let call = Func { oid: own::UNNEST, args, form: FuncForm::Call, variadic: false, retset: true };
+    let call = Func { retset: true, ..own::plain_call(own::UNNEST, args) };
     let targets = vec![target(Expr::new(ExprKind::Func(call), element))];
     Some(Source::Computed(Box::new(Query { targets, ..Query::default() })))
 }

@@ -130,6 +130,7 @@ impl Statement {
         visit(&self.query, &mut |query| {
             // Only the row engine keeps the order of conditions in a write through a view with `security_barrier`.
             plain &= query.barrier.is_empty();
+            plain &= marked_subqueries(query).next().is_none();
             plain &= query.relations.iter().all(|relation| relation.cte.as_ref().is_none_or(|cte| cte.write.is_none()));
         });
         plain
@@ -171,6 +172,11 @@ pub(crate) fn strength(said: LockClauseStrength) -> Strength {
 /// The relations of a query whose rows it locks, and how.
 pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength)> {
     query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength)))
+}
+
+/// The views and subqueries that a query's locking clause covers.
+pub(crate) fn marked_subqueries(query: &Query) -> impl Iterator<Item = &Query> {
+    query.row_marks.iter().filter_map(|mark| query.relations[mark.relation].subquery.as_deref())
 }
 
 /// Calls `change` for the queries inside of a query that lock rows, in a fixed order.

@@ -466,7 +466,8 @@ impl Session {
                 Err(error)
                     if row_engine::is_limit(&error)
                         && work.reader.main().write_count() == before
-                        && (!is_clients || self.transaction.procedure_catalog.is_none()) =>
+                        // A procedure may have committed.
+                        && plan.told.tag.is_none() =>
                 {
                     large.store(true, Ordering::Relaxed);
                 }

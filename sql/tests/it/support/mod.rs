@@ -51,6 +51,7 @@ pub fn connect(gateway: &Arc<Gateway>) -> Session {
 }
 
 /// The rows of a statement. A value that is no text is empty.
+#[allow(dead_code)] // Not every test has a use for it.
 pub async fn rows(session: &mut Session, sql: &str) -> SqlResult<Vec<Vec<String>>> {
     session.simple(sql).await?;
     let mut found = Vec::new();
