@@ -326,10 +326,16 @@ fn wanted<'a>(
     }
 }
 
-/// The session has something to compute for the scan.
+/// The session has something to compute for the scan. No index is asked where the statement says the whole primary key.
 pub(super) fn needs_probing(plan: &RowPlan, scan: &Scan) -> bool {
-    scan.equal.iter().any(|(_, source)| source.is_computed())
-        || plan.table(scan.table).is_some_and(|table| !table.special_indexes.is_empty())
+    let is_said = |table: &Table, at: usize| {
+        let mut said =
+            scan.equal.iter().filter(|(_, source)| matches!(source, Source::Values(..) | Source::Parameter(_)));
+        said.any(|(column, _)| table.visible().nth(*column).is_some_and(|(known, _)| known == at))
+    };
+    let asks_indexes =
+        |table: &Table| !table.special_indexes.is_empty() && !table.key.iter().all(|at| is_said(table, *at));
+    scan.equal.iter().any(|(_, source)| source.is_computed()) || plan.table(scan.table).is_some_and(asks_indexes)
 }
 
 /// Computes the sources of a part's scans, and asks the special indexes.
