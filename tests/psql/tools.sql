@@ -179,6 +179,12 @@ SELECT pg_get_indexdef(oid), pg_get_indexdef(oid, 1, true), pg_get_expr(indpred,
   FROM pg_class JOIN pg_index ON indexrelid = oid WHERE relname = 'by_words';
 RESET search_path;
 
+-- The name of a range's multirange must be free.
+CREATE TYPE spanmultirange AS (a int);
+CREATE TYPE spanrange AS RANGE (subtype = int);
+CREATE TYPE freerange AS RANGE (subtype = int);
+SELECT 'counted'::regclass, freemultirange(freerange(1, 2));
+
 -- What pgAdmin asks when it connects, and DataGrip when it refreshes.
 SELECT gss_authenticated, encrypted FROM pg_stat_gssapi WHERE pid = pg_backend_pid();
 SELECT txid_current() % 4294967296 AS seen \gset

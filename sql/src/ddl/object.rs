@@ -16,10 +16,15 @@ use crate::{dml::special_indexes, gateway::Gateway};
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
 pub(super) fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
-    let mut names = Arc::unwrap_or_clone(match parsed.stands_alone() {
+    let names = match parsed.stands_alone() {
         true => names::for_definition(parsed.text(), catalog)?,
         false => names::for_change(parsed, catalog)?,
-    });
+    };
+    with_temporary(names, facts)
+}
+
+fn with_temporary(names: Arc<pg::Names>, facts: &pg::Facts) -> SqlResult<pg::Names> {
+    let mut names = Arc::unwrap_or_clone(names);
     for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
         names.add_schema(temporary)?;
     }
@@ -57,6 +62,11 @@ pub async fn define(
     let defined = names.define(&parsed, id, facts).map_err(|error| SqlError::located(error, sql))?;
     if !defined.dropped.is_empty() {
         return Err(SqlError::unsupported("CASCADE in ALTER"));
+    }
+    // The text does not say the name of a range's multirange. Another type may have that name.
+    for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
+        let said = format!("{} {}", parsed.text(), pg::quoted(other));
+        with_temporary(names::for_definition(&said, &pending.catalog)?, facts)?.define(&parsed, id, facts)?;
     }
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
