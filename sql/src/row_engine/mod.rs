@@ -48,7 +48,7 @@ pub use run::{Call, facts, fire_within, is_limit, parameters, run, shown, turn};
 /// Bytes of rows that one statement reads; more is 54000.
 pub const MAX_BYTES: usize = 256 << 20;
 /// Bytes of rows that a query reads before DataFusion takes over, which needs some milliseconds less for as many.
-const FIRST_BYTES: usize = 1 << 20;
+pub const FIRST_BYTES: usize = 1 << 20;
 /// Statements of a gateway that may read more than [`FIRST_BYTES`] and run at once; others wait for their turn.
 pub const MAX_RUNS: usize = 4;
 

@@ -23,7 +23,7 @@ const STATEMENTS: [(&str, u32); 12] = [
     ("SELECT owner_of(id) FROM owned WHERE id = 9", 3),
     ("SELECT owner_of(id) FROM job JOIN unnest(ARRAY[1, 2]) n ON id = n", 4),
     ("MERGE INTO job USING (VALUES (1)) v (id) ON job.id = v.id WHEN MATCHED THEN UPDATE SET ready = true", 1),
-    ("UPDATE job SET owner = owner_of(1) WHERE id = (SELECT id FROM job WHERE ready ORDER BY id LIMIT 1)", 129),
+    ("UPDATE job SET owner = owner_of(1) WHERE id = (SELECT id FROM job WHERE ready ORDER BY at LIMIT 1)", 129),
     ("WITH RECURSIVE up AS (SELECT 1999 AS id UNION SELECT parent FROM job JOIN up USING (id)) TABLE up", 11),
 ];
 
