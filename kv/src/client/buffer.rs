@@ -2,6 +2,8 @@
 //!
 //! Writes have generations: each place that something may go back to, or that a statement reads at, begins a new one. What is held
 //! here is taken out when it is committed, or, with its generations, when it becomes too much for this memory ([`super::spill`]).
+//!
+//! A statement's view reads the writes up to one generation. A write that replaces one of those keeps it while the view is held.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,6 +29,9 @@ const MAX_WRITES: usize = 1_000_000;
 
 /// What a write costs besides its bytes, roughly.
 const WRITE_OVERHEAD: usize = 128;
+
+/// The generation of a reader that sees all writes.
+pub(crate) const NEWEST: u64 = u64::MAX;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +101,27 @@ pub(crate) struct Place {
 struct Dated {
     generation: u64,
     write: Write,
+    /// The key's earlier writes that views read, with their generations, oldest first.
+    viewed: Vec<(u64, Write)>,
+}
+
+impl Dated {
+    /// The newest write up to a generation.
+    fn at(&self, generation: u64) -> Option<(u64, &Write)> {
+        let all = self.viewed.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
+        all.rev().find(|(at, _)| *at <= generation)
+    }
+
+    /// The writes that views at these ascending generations read.
+    fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
+        let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
+        seen.dedup_by_key(|(at, _)| *at);
+        seen.into_iter().map(|(at, write)| (at, write.clone())).collect()
+    }
+
+    fn bytes(&self) -> usize {
+        self.write.bytes() + self.viewed.iter().map(|(_, write)| write.bytes()).sum::<usize>()
+    }
 }
 
 /// Pending changes by key.
@@ -111,6 +137,7 @@ pub(crate) struct Buffer {
     /// Places to go back to, and those that something reads at.
     marks: Marks,
     savepoints: Marks,
+    views: Marks,
 }
 
 impl Buffer {
@@ -123,6 +150,11 @@ impl Buffer {
     /// A place that something reads at: later writes are of another generation.
     pub(crate) fn mark(&self) -> Mark {
         self.marks.hold()
+    }
+
+    /// A place whose writes stay readable here, whatever replaces them. Costs their memory while the place is held.
+    pub(crate) fn view(&self) -> Mark {
+        self.views.hold_with(&self.marks)
     }
 
     /// Generations that are still wanted, sorted.
@@ -143,12 +175,12 @@ impl Buffer {
             let key_bytes = key.len();
             let new = match old {
                 Some(old) => {
-                    self.bytes += key_bytes + old.write.bytes();
+                    self.bytes += key_bytes + old.bytes();
                     self.writes.insert(key, old)
                 }
                 None => self.writes.remove(&key),
             };
-            self.bytes -= new.map_or(0, |new| key_bytes + new.write.bytes());
+            self.bytes -= new.map_or(0, |new| key_bytes + new.bytes());
         }
         self.marks.hold();
     }
@@ -174,6 +206,7 @@ impl Buffer {
             undone: self.undone + self.undo.len(),
             marks: self.marks.clone(),
             savepoints: self.savepoints.clone(),
+            views: self.views.clone(),
             ..Buffer::default()
         };
         std::mem::replace(self, rest)
@@ -181,20 +214,20 @@ impl Buffer {
 
     /// The changes as they are spilled, in key order, each with what it replaced and somebody may want again.
     pub(crate) fn spilled(&self) -> Vec<Mutation> {
-        let mut earlier: BTreeMap<&Bytes, Vec<EarlierWrite>> = BTreeMap::new();
-        for (key, old) in &self.undo {
-            let Some(old) = old else { continue };
-            let (kind, value) = old.write.spilled();
-            let write = EarlierWrite { generation: old.generation, kind: kind as i32, value };
-            let known = earlier.entry(key).or_default();
-            // Of one generation the last is it.
-            known.pop_if(|last| last.generation == write.generation);
-            known.push(write);
+        // Of one generation the last write counts.
+        let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
+        for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
+            replaced.entry(key).or_default().insert(old.generation, &old.write);
         }
+        let earlier_write = |(generation, write): (&u64, &&Write)| {
+            let (kind, value) = write.spilled();
+            EarlierWrite { generation: *generation, kind: kind as i32, value }
+        };
         let mutation = |(key, dated): (&Bytes, &Dated)| {
             let (kind, value) = dated.write.spilled();
-            let mut earlier = earlier.remove(key).unwrap_or_default();
-            earlier.retain(|earlier| earlier.generation < dated.generation);
+            let mut earlier: BTreeMap<u64, &Write> = replaced.remove(key).unwrap_or_default();
+            earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
+            let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
             Mutation { kind, key, value, seen_ts: 0, generation, earlier }
         };
@@ -245,15 +278,16 @@ impl Buffer {
         if self.bytes + self.undo_bytes + added > MAX_BYTES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BYTES} bytes")));
         }
-        let known = self.writes.contains_key(&key);
-        if (self.writes.len() >= MAX_WRITES && !known) || self.undo.len() >= MAX_WRITES {
+        let viewed = self.writes.get(&key).map(|old| old.seen_by(&self.views.held()));
+        if (self.writes.len() >= MAX_WRITES && viewed.is_none()) || self.undo.len() >= MAX_WRITES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_WRITES} keys")));
         }
+        let new = Dated { generation: self.marks.next(), write, viewed: viewed.unwrap_or_default() };
         let key_bytes = key.len();
-        self.bytes += added;
+        self.bytes += key_bytes + new.bytes();
         let undone = (!self.savepoints.is_empty()).then(|| key.clone());
-        let old = self.writes.insert(key, Dated { generation: self.marks.next(), write });
-        self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.write.bytes());
+        let old = self.writes.insert(key, new);
+        self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.bytes());
         match undone {
             Some(key) => {
                 self.undo_bytes += undo_bytes(&key, old.as_ref());
@@ -264,8 +298,9 @@ impl Buffer {
         Ok(())
     }
 
-    pub(crate) fn own(&self, key: &[u8]) -> Own {
-        self.write(key).map_or(Own::Unknown, Write::own)
+    /// What a reader of the writes up to a generation finds under a key.
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
+        self.writes.get(key).and_then(|dated| dated.at(generation)).map_or(Own::Unknown, |(_, write)| write.own())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -276,12 +311,12 @@ impl Buffer {
         self.bytes
     }
 
-    /// The writes whose keys lie in `range`, in order.
-    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Write)> {
+    /// The same for the written keys in `range`, in order.
+    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange, generation: u64) -> impl Iterator<Item = (Bytes, Own)> {
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
         let bounds = (Bound::Included(range.start.as_ref()), upper);
         let inside = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
-        inside.map(|(key, dated)| (key, &dated.write))
+        inside.filter_map(move |(key, dated)| dated.at(generation).map(|(_, write)| (key.clone(), write.own())))
     }
 
     /// The changes as they are prewritten, in key order; the buffer is empty afterwards.
@@ -301,7 +336,7 @@ impl Buffer {
 }
 
 fn undo_bytes(key: &Bytes, old: Option<&Dated>) -> usize {
-    key.len() + old.map_or(0, |old| old.write.bytes())
+    key.len() + old.map_or(0, Dated::bytes)
 }
 
 #[cfg(test)]
@@ -318,10 +353,10 @@ mod tests {
         buffer.insert(b("a"), b("1")).unwrap();
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
-        assert_eq!((buffer.own(b"a"), buffer.bytes()), (Own::Value(b("22")), 3));
+        assert_eq!((buffer.own(b"a", NEWEST), buffer.bytes()), (Own::Value(b("22")), 3));
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
-        assert_eq!((buffer.own(b"b"), buffer.own(b"c")), (Own::Gone, Own::Unknown));
+        assert_eq!((buffer.own(b"b", NEWEST), buffer.own(b"c", NEWEST)), (Own::Gone, Own::Unknown));
         let kinds: Vec<_> = buffer.take().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
         assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
@@ -376,6 +411,22 @@ mod tests {
         drop((place, spilled.take()));
         buffer.put(b("c"), b("1")).unwrap();
         assert!(buffer.undo.is_empty() && buffer.marks().is_empty());
+    }
+
+    #[test]
+    fn a_replaced_write_is_kept_while_a_view_reads_it() {
+        let mut buffer = Buffer::default();
+        buffer.put(b("a"), b("1")).unwrap();
+        let view = buffer.view();
+        buffer.put(b("a"), b("22")).unwrap();
+        buffer.delete(b("a")).unwrap();
+        buffer.put(b("b"), b("1")).unwrap();
+        let seen = [b"a", b"b"].map(|key| buffer.own(key, view.generation()));
+        assert_eq!((seen, buffer.bytes()), ([Own::Value(b("1")), Own::Unknown], 4));
+        assert_eq!(buffer.spilled()[0].earlier[0].value, b("1"));
+        drop(view);
+        buffer.delete(b("a")).unwrap();
+        assert_eq!(buffer.bytes(), 3);
     }
 
     #[test]

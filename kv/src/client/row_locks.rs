@@ -22,7 +22,7 @@ use proto::{
 use super::{
     Client,
     backoff::Backoff,
-    buffer::Own,
+    buffer::{NEWEST, Own},
     held::Proof,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
@@ -124,7 +124,7 @@ impl Txn {
         let mut ask: Vec<Bytes> = {
             let state = self.state()?;
             let known = |key: &&Bytes| state.locks.seen(key, lock.mode).is_some();
-            keys.iter().filter(|key| !known(key) || state.own(key) == Own::Unknown).cloned().collect()
+            keys.iter().filter(|key| !known(key) || state.own(key, NEWEST) == Own::Unknown).cloned().collect()
         };
         ask.sort_unstable();
         ask.dedup();
@@ -136,7 +136,7 @@ impl Txn {
                 commit_ts: state.locks.version(key).unwrap_or_default(),
                 ..LockedRow::default()
             });
-            match state.own(key) {
+            match state.own(key, NEWEST) {
                 Own::Value(value) => row.value = Some(value),
                 Own::Gone => row.value = None,
                 Own::Unknown => {}

@@ -11,9 +11,7 @@
 //! The first key of the first part is the primary: its lock stands before any other is asked for, and is kept alive from then on. What
 //! is remembered of the rest is one range for each index that was written.
 //!
-//! A statement whose changes are many writes them while it still reads: it reads through a handle ([`Txn::as_statement`]) that
-//! sees what was written before it, and once its own writes begin everything older is spilled ([`Txn::detach`]), so that the stores
-//! can tell the generations apart.
+//! A statement that writes while it still reads has a handle ([`Txn::as_statement`]) that sees the generations before it, here and in the stores.
 //!
 //! Who reads past such locks does not wait for them: the transaction is made to commit above the reader ([`super::resolver`]).
 //!
@@ -43,7 +41,7 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 use super::{
     Client, CommitOptions,
     backoff::Backoff,
-    buffer::{Buffer, Own},
+    buffer::{Buffer, NEWEST, Own},
     commit::{self, CommitJob, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
     held::Proof,
     marks::Mark,
@@ -51,7 +49,7 @@ use super::{
     read::{unexpected, wrong_answer},
     reads::ReadSpans,
     resolver::LockWait,
-    txn::{Inner, State, Txn},
+    txn::{Inner, Txn},
 };
 
 /// Requests of one part under way at once.
@@ -98,14 +96,6 @@ struct Hold {
     settled: AtomicBool,
 }
 
-/// Of a handle that reads for a statement.
-#[derive(Clone)]
-pub(crate) struct View {
-    pub(crate) mark: Mark,
-    /// What is held in memory is the statement's own, and not seen.
-    blind: Arc<AtomicBool>,
-}
-
 /// What a scan reads of its transaction's spilled writes: those before the scan.
 pub(crate) struct Spills {
     txn: Arc<Inner>,
@@ -124,8 +114,8 @@ impl Spills {
 
 impl Spilled {
     /// What the part on its way has of a key.
-    pub(crate) fn own(&self, key: &[u8]) -> Own {
-        self.leaving().map_or(Own::Unknown, |buffer| buffer.own(key))
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
+        self.leaving().map_or(Own::Unknown, |buffer| buffer.own(key, generation))
     }
 
     /// The part on its way.
@@ -159,33 +149,20 @@ impl Txn {
     }
 
     pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
-        self.inner.own_writes(self.view.as_ref().map_or(u64::MAX, |view| view.mark.generation()))
+        self.inner.own_writes(self.generation())
     }
 
-    pub(crate) fn is_blind(&self) -> bool {
-        self.view.as_ref().is_some_and(|view| view.blind.load(Ordering::Acquire))
+    /// The newest generation of writes that this handle sees.
+    pub(crate) fn generation(&self) -> u64 {
+        self.view.as_ref().map_or(NEWEST, Mark::generation)
     }
 
-    /// What this handle sees of the writes in memory.
-    pub(crate) fn seen_of(&self, state: &State, key: &[u8]) -> Own {
-        if self.is_blind() { Own::Unknown } else { state.own(key) }
-    }
-
-    /// A handle for what a statement reads: of the transaction's writes it sees those that were made before now. That is so only as
-    /// long as none is made, or once [`Txn::detach`] was called.
+    /// A handle for what a statement reads: of the transaction's writes it sees those that were made before now.
+    /// A handle of that kind gives a clone of itself.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
-        let mark = self.inner.state.lock().buffer.mark();
-        Txn { view: Some(View { mark, blind: Arc::default() }), ..self.clone() }
-    }
-
-    /// From now on this handle, one for a statement, does not see what is written through others.
-    pub async fn detach(&self) -> Result<(), Error> {
-        if let Some(view) = self.view.as_ref().filter(|view| !view.blind.load(Ordering::Acquire)) {
-            self.spill().await?;
-            view.blind.store(true, Ordering::Release);
-        }
-        Ok(())
+        let view = self.view.clone().unwrap_or_else(|| self.inner.state.lock().buffer.view());
+        Txn { view: Some(view), ..self.clone() }
     }
 
     /// Leaves writes with the stores when they have become too many for this memory. To be called between writes that are many. After

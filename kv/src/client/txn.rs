@@ -19,16 +19,17 @@ use crate::{Error, planted::Planted};
 
 use super::{
     Client, KnownReads, RoundTrips,
-    buffer::{self, Buffer, Own},
+    buffer::{self, Buffer, NEWEST, Own},
     commit::{self, CommitJob, Reads},
     held::{HeldRows, Proof},
     in_use::Use,
+    marks::Mark,
     near::Source,
     read::At,
     reads::ReadSpans,
     scan::{Scan, ScanOptions},
     snapshot::Snapshot,
-    spill::{Spilled, Spills, View},
+    spill::{Spilled, Spills},
 };
 
 /// What bounds a commit timestamp from below.
@@ -111,7 +112,7 @@ pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
     /// Of a handle that does not see all of the transaction's writes.
-    pub(crate) view: Option<View>,
+    pub(crate) view: Option<Mark>,
     /// Counts the reads and row locks of this handle.
     pub(crate) trips: Option<RoundTrips>,
 }
@@ -152,22 +153,21 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// What it has written of a key, as far as the stores do not have it alone.
-    pub(crate) fn own(&self, key: &[u8]) -> Own {
-        match (self.buffer.own(key), &self.spilled) {
-            (Own::Unknown, Some(spilled)) => spilled.own(key),
+    /// What it has written of a key up to a generation, as far as the stores do not have it alone.
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
+        match (self.buffer.own(key, generation), &self.spilled) {
+            (Own::Unknown, Some(spilled)) => spilled.own(key, generation),
             (own, _) => own,
         }
     }
 
     /// The same for a range, in the order of keys.
-    fn own_in(&self, range: &KeyRange) -> Vec<(Bytes, Own)> {
-        let here = self.buffer.range(range).map(|(key, write)| (key.clone(), write.own()));
+    fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, Own)> {
+        let here = self.buffer.range(range, generation);
         match self.spilled.as_ref().and_then(Spilled::leaving) {
             None => here.collect(),
             Some(leaving) => {
-                let mut all: BTreeMap<Bytes, Own> =
-                    leaving.range(range).map(|(key, write)| (key.clone(), write.own())).collect();
+                let mut all: BTreeMap<Bytes, Own> = leaving.range(range, generation).collect();
                 all.extend(here.filter(|(_, own)| *own != Own::Unknown));
                 all.into_iter().collect()
             }
@@ -279,7 +279,7 @@ impl Txn {
             return self.clone();
         }
         self.inner.renewed.store(true, Ordering::Relaxed);
-        Txn { inner: self.inner.clone(), snapshot: Snapshot::fresh(), view: None, trips: self.trips.clone() }
+        Txn { snapshot: Snapshot::fresh(), ..self.clone() }
     }
 
     /// A handle with the same snapshot, whose reads and row locks are counted in `trips`.
@@ -321,7 +321,7 @@ impl Txn {
     /// What this transaction itself has made of a key: `Some(None)` when it has removed it, `None` when it has not written it, or
     /// has spilled the write: then a read has it.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match self.inner.state.lock().own(key) {
+        match self.inner.state.lock().own(key, self.generation()) {
             Own::Value(value) => Some(Some(value)),
             Own::Gone => Some(None),
             Own::Unknown => None,
@@ -332,7 +332,7 @@ impl Txn {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own = {
             let mut state = self.inner.state.lock();
-            let own = self.seen_of(&state, key);
+            let own = state.own(key, self.generation());
             if let (Own::Unknown, Some(reads)) = (&own, &mut state.reads) {
                 reads.add_key(key);
             }
@@ -366,7 +366,7 @@ impl Txn {
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let own: Vec<Own> = {
             let state = self.inner.state.lock();
-            keys.iter().map(|key| self.seen_of(&state, key)).collect()
+            keys.iter().map(|key| state.own(key, self.generation())).collect()
         };
         let mut ask: Vec<Bytes> =
             keys.iter().zip(&own).filter(|(_, own)| **own == Own::Unknown).map(|(key, _)| key.clone()).collect();
@@ -393,8 +393,8 @@ impl Txn {
     pub fn scan(&self, options: ScanOptions) -> Scan {
         let (own, recorded, mark) = {
             let state = self.inner.state.lock();
-            let own = if self.is_blind() { Vec::new() } else { state.own_in(&options.range) };
-            let mark = self.view.as_ref().map_or_else(|| state.buffer.mark(), |view| view.mark.clone());
+            let own = state.own_in(&options.range, self.generation());
+            let mark = self.view.clone().unwrap_or_else(|| state.buffer.mark());
             (own, state.reads.is_some(), mark)
         };
         let reader = recorded.then(|| self.inner.clone());
@@ -414,14 +414,13 @@ impl Txn {
     /// Whether writes of this transaction to `range` are held here: then a pushed-down scan would not see them, and the
     /// caller scans plainly. Those that were spilled the stores see.
     pub fn has_writes_in(&self, range: &KeyRange) -> bool {
-        let state = self.inner.state.lock();
-        !self.is_blind() && !state.own_in(range).is_empty()
+        !self.inner.state.lock().own_in(range, self.generation()).is_empty()
     }
 
     /// Whether this transaction has written to `range`, here or to the stores; also when it has since taken that back from them.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
-        !state.own_in(range).is_empty() || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
+        !state.own_in(range, NEWEST).is_empty() || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
     }
 
     /// Sets a key.

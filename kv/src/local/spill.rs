@@ -121,10 +121,11 @@ async fn a_statement_does_not_see_what_it_writes() {
     let before = scanned(&reading, false).await;
     let mut early = reading.scan(ScanOptions { page_bytes: 1, ..ScanOptions::default() });
     let first = early.next_page().await.unwrap().unwrap().rows;
-    reading.detach().await.unwrap();
     for n in 0..20 {
         txn.put(key(n % 10), value(100 + n)).unwrap();
+        assert_eq!(scanned(&reading, false).await, before);
         txn.make_room().await.unwrap();
+        assert_eq!(reading.get_alone(&key(n % 10)).await.unwrap(), Some(value(n % 10)));
     }
     assert_eq!(scanned(&reading, true).await, before);
     assert_eq!(reading.get(&key(7)).await.unwrap(), Some(value(7)));

@@ -163,6 +163,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if error.severity == sql::Severity::Fatal {
             return Err(Fault::Statement(error));
         }
+        if error.sqlstate == sql::SqlState::INTERNAL_ERROR {
+            tracing::warn!(reason = %error.message, "a statement failed with XX000");
+        }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
         self.notices();
         self.wire.say().report(&error);

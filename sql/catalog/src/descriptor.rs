@@ -29,7 +29,7 @@ pub const TEMPORARY: &str = "pg_temp_";
 /// A column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnDescriptor {
-    /// Never reused in its table; from 1. Rows name their values by it, and it is `attnum`.
+    /// Never reused in its table; from 1, and 0 for the hidden row id. Rows name their values by it, and it is `attnum`.
     pub id: u32,
     /// Name.
     pub name: String,
@@ -290,7 +290,7 @@ impl TableDescriptor {
             schema: PUBLIC_SCHEMA.into(),
             name: name.into(),
             version: 1,
-            next_column_id: columns.len() as u32 + 1,
+            next_column_id: columns.iter().map(|column| column.id).max().unwrap_or(0).saturating_add(1),
             columns,
             key,
             primary_key: None,

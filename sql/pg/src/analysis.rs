@@ -129,12 +129,7 @@ impl Statement {
                 _ => {
                     let fails =
                         |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters).err();
-                    return analysed.map_err(|error| match error.state() {
-                        SqlState::UNDEFINED_FUNCTION | SqlState::DATATYPE_MISMATCH => {
-                            fifteen::later_cast_before(&node, fails).unwrap_or(error)
-                        }
-                        _ => error,
-                    });
+                    return analysed.map_err(|error| fifteen::later_cast_before(&node, fails).unwrap_or(error));
                 }
             }
         }

@@ -30,7 +30,7 @@ use crate::{
     oids::{INLINE_CODE, SQL, object_of},
     parsed::parse,
     refcursors::SharedCursors,
-    statement::{Rows, Statement, Tables, TriggerScope},
+    statement::{Rows, Statement, Tables},
 };
 
 /// Runs the functions of users.
@@ -73,7 +73,7 @@ impl Functions for Users {
         let statement = Statement::new(query, Arc::clone(here.now().shared_names()?), &[], false, &facts)?;
         statement.check_privileges()?;
         let types = statement.types().collect();
-        Ok((types, here.host().execute(statement, Vec::new(), here.trigger_scope())?.rows))
+        Ok((types, here.host().execute(statement, Vec::new(), here.call_scope())?.rows))
     }
 }
 
@@ -85,7 +85,7 @@ fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -
         known.is_some_and(|known| known.kind == b'p' && known.lang != SQL) || object_of(function) == Some(INLINE_CODE);
     let atomic = &here.calls().atomic;
     let outer = atomic.replace(atomic.get() + u32::from(!is_procedure));
-    let scope = TriggerScope { tables: Vec::new(), ..here.trigger_scope() };
+    let scope = here.call_scope().of_function(is_procedure || known.is_none_or(|known| known.volatile == b'v'));
     let result = here.in_scope(scope, || here.within(function, body));
     atomic.set(outer);
     result
@@ -132,12 +132,13 @@ impl<'a, 'b> Calls<'a, 'b> {
 
     fn run(&self, statement: Statement, parameters: &[Value]) -> Result<(Rows, u64)> {
         let here = self.here.now();
+        statement.writing_command().map_or(Ok(()), |command| here.call_scope().check_writes(command))?;
         if statement.write().is_none() && statement.relations().is_empty() {
             let rows = rupg_exec::prepare(statement.query, here)?.run(parameters, here)?;
             let count = rows.len() as u64;
             return Ok((rows, count));
         }
-        Ok(self.done(self.host().execute(statement, parameters.to_vec(), here.trigger_scope())?))
+        Ok(self.done(self.host().execute(statement, parameters.to_vec(), here.call_scope())?))
     }
 
     fn done(&self, done: Done) -> (Rows, u64) {
@@ -231,6 +232,7 @@ impl Spi for Calls<'_, '_> {
         if let Some(error) = self.failed.borrow_mut().take() {
             return Err(error);
         }
+        self.here.call_scope().check_writes(&command_name(text))?;
         Ok(self.done(self.host().utility(text)?).1)
     }
     fn changes(&self) -> u64 {
@@ -256,6 +258,16 @@ impl Calls<'_, '_> {
         if let Err(error) = self.host().end_block(keep) {
             *self.failed.borrow_mut() = Some(error);
         }
+    }
+}
+
+/// The first word of a statement; two words for CREATE, ALTER and DROP.
+fn command_name(text: &str) -> String {
+    let words = text.split_whitespace().map(str::to_uppercase);
+    let words = Vec::from_iter(words.filter(|word| !matches!(&**word, "TEMP" | "TEMPORARY" | "UNIQUE")).take(2));
+    match &words[..] {
+        [first, _] if !matches!(&**first, "CREATE" | "ALTER" | "DROP") => first.clone(),
+        _ => words.join(" "),
     }
 }
 

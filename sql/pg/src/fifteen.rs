@@ -3,7 +3,7 @@
 //! Oids read off a PostgreSQL 15 server: those of `pg_proc` and `pg_type` that it does not have.
 
 use bigdecimal::{Signed, Zero, num_bigint::BigInt};
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
+use rupg_analyze::{Expr, ExprKind, FuncForm, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
@@ -146,21 +146,22 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
 }
 
-/// 42846 for a cast from `bytea` to an integer in a statement whose analysis fails later on. PostgreSQL 15 stops at that cast.
+/// 42846 for a cast between `bytea` and an integer in a statement whose analysis fails later on. PostgreSQL 15 stops at that cast.
 ///
-/// A failed analysis gives no types. So each such cast in turn is given a target that `bytea` has no cast to.
+/// A failed analysis gives no types. So each such cast in turn is given a target that neither type has a cast to.
 pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
     /// Each trial is a whole analysis.
-    const MAX_TRIALS: usize = 8;
+    const MAX_TRIALS: usize = 16;
+    const TARGETS: [(&str, &str); 4] =
+        [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint"), ("bytea", "bytea")];
     for trial in 1..=MAX_TRIALS {
         let (mut node, mut casts, mut target) = (node.clone(), 0, None);
         each_node(&mut node, &mut |node| {
             if let Node::TypeCast(cast) = node
+                && !matches!(cast.arg, Some(Node::A_Const(_)))
                 && let Some(name) = cast.typeName.as_mut().filter(|name| name.arrayBounds.is_empty())
                 && let Some(Some(Node::String(word))) = name.names.last_mut()
-                && let Some((_, shown)) = [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint")]
-                    .iter()
-                    .find(|(known, _)| *known == &**word)
+                && let Some((_, shown)) = TARGETS.iter().find(|(known, _)| *known == &**word)
             {
                 casts += 1;
                 if casts == trial {
@@ -168,8 +169,12 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
                 }
             }
         });
-        let message = format!("cannot cast type bytea to {}", target?);
-        if let Some(error) = fails(&node).filter(|error| error.message() == "cannot cast type bytea to circle") {
+        let target = target?;
+        let Some(error) = fails(&node) else { continue };
+        let source = error.message().strip_prefix("cannot cast type ").and_then(|rest| rest.strip_suffix(" to circle"));
+        let source = TARGETS.iter().map(|(_, shown)| *shown).find(|shown| Some(*shown) == source);
+        if let Some(source) = source.filter(|source| (*source == "bytea") != (target == "bytea")) {
+            let message = format!("cannot cast type {source} to {target}");
             return Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(error.position()));
         }
     }
@@ -282,41 +287,4 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
         (above.is_negative() != below.is_negative(), above.abs() * ten(scale) * 2, below.abs());
     let rounded: BigInt = (above + &below) / (below * 2);
     decimal(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
-}
-
-/// Mends the regression aggregates, whose shortcuts for equal inputs came later.
-///
-/// `regr_r2(y, x)` becomes `greatest(regr_r2(y, x), corr(y, x) * 0)`, which keeps NaN. A mean gets `+ 0`, which makes -0 into 0.
-pub(crate) fn mend_regressions(expr: &mut Expr) {
-    // These are values of `pg_proc.oid`.
-    const MEANS: [u32; 2] = [2822, 2823];
-    const REGR_R2: u32 = 2824;
-    const CORR: u32 = 2829;
-    const MULTIPLY: u32 = 216;
-    const ADD: u32 = 218;
-    const LESS: u32 = 295;
-    fn aggregate(expr: &mut Expr) -> Option<&mut u32> {
-        match &mut expr.kind {
-            ExprKind::Agg(call) => Some(&mut call.oid),
-            ExprKind::Window(call) => Some(&mut call.oid),
-            _ => None,
-        }
-    }
-    let with_zero = |oid, left: Expr| {
-        let zero = Expr::new(ExprKind::Const(Value::Float8(0.0)), left.ty);
-        ExprKind::Func(Func { oid, args: vec![left, zero], form: FuncForm::Call, variadic: false, retset: false })
-    };
-    expr.each_mut(0, &mut |expr, _| {
-        expr.kind = match aggregate(expr).copied() {
-            Some(mean) if MEANS.contains(&mean) => with_zero(ADD, expr.clone()),
-            Some(REGR_R2) => {
-                let mut correlation = expr.clone();
-                aggregate(&mut correlation).into_iter().for_each(|oid| *oid = CORR);
-                let args = vec![expr.clone(), Expr::new(with_zero(MULTIPLY, correlation), expr.ty)];
-                ExprKind::MinMax { greatest: true, less: LESS, args }
-            }
-            _ => return false,
-        };
-        true
-    });
 }

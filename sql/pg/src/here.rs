@@ -16,12 +16,13 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 use crate::{
     Facts, Host, Names, NoHost,
     authority::Authority,
+    call_scope::CallScope,
     facts::VERSION,
     fifteen,
     oids::{self, PG_CATALOG},
     own::{self, Around},
     settings::{self, Assignment},
-    statement::{Rows, Tables, TriggerScope},
+    statement::{Rows, Tables},
     types,
 };
 
@@ -113,7 +114,7 @@ pub(crate) struct Running {
     /// The search path of each function with settings that runs or is checked. It counts where no session keeps the settings.
     paths: RefCell<Vec<Option<Vec<String>>>>,
     /// The scope of the innermost function. `None` outside of functions.
-    scope: RefCell<Option<TriggerScope>>,
+    scope: RefCell<Option<CallScope>>,
     /// A function that has run may have EXECUTE.
     pub is_dynamic: Cell<bool>,
     /// How many of the running functions are no procedures. The transaction cannot end while one runs.
@@ -212,8 +213,8 @@ impl<'a> Here<'a> {
         rupg_analyze::Env::pop_function_settings(self);
         self.host.leave_function().and(result)
     }
-    pub(crate) fn trigger_scope(&self) -> TriggerScope {
-        self.calls.scope.borrow().clone().unwrap_or_else(|| self.host.trigger_scope())
+    pub(crate) fn call_scope(&self) -> CallScope {
+        self.calls.scope.borrow().clone().unwrap_or_else(|| self.host.call_scope())
     }
     /// A view or a policy reads a relation of this name. The analyser would give it a transition table in that relation's place.
     pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
@@ -222,7 +223,7 @@ impl<'a> Here<'a> {
         name.starts_with("pg_")
             || read.any(|row| catalog.relation(row.referenced.oid).is_some_and(|relation| relation.name == name))
     }
-    pub(crate) fn in_scope<T>(&self, scope: TriggerScope, body: impl FnOnce() -> T) -> T {
+    pub(crate) fn in_scope<T>(&self, scope: CallScope, body: impl FnOnce() -> T) -> T {
         let outer = self.calls.scope.replace(Some(scope));
         let result = body();
         self.calls.scope.replace(outer);
@@ -277,14 +278,10 @@ impl rupg_func::Session for Here<'_> {
         self.calls.transaction_start.get().unwrap_or(self.facts.transaction_start)
     }
     fn trigger_depth(&self) -> i32 {
-        self.trigger_scope().depth
+        self.call_scope().depth
     }
     fn transition_rows(&self, name: &str) -> Option<Rc<Rows>> {
-        self.trigger_scope()
-            .tables
-            .iter()
-            .find(|table| table.name == name)
-            .map(|table| Rc::new(Rows::clone(&table.rows)))
+        self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Rc::new(Rows::clone(&table.rows)))
     }
     fn statement_start(&self) -> i64 {
         self.facts.statement_start
@@ -413,7 +410,7 @@ impl rupg_analyze::Env for Here<'_> {
         self.names().map(|names| &**names.catalog())
     }
     fn transition_table(&self, name: &str) -> Option<u32> {
-        self.trigger_scope()
+        self.call_scope()
             .tables
             .iter()
             .find(|table| table.name == name && !self.is_read_by_view(name))

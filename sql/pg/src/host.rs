@@ -8,8 +8,9 @@ use rupg_types::Value;
 use crate::{
     Facts, Names,
     authority::Authority,
+    call_scope::CallScope,
     refcursors::SharedCursors,
-    statement::{Rows, Statement, TriggerScope},
+    statement::{Rows, Statement},
 };
 
 /// What all parts of one run share.
@@ -54,11 +55,11 @@ pub trait Host: Send + Sync {
     /// A notice or warning for the client.
     fn notice(&self, notice: Error);
     /// Runs a statement of a function.
-    fn execute(&self, statement: Statement, parameters: Vec<Value>, scope: TriggerScope) -> Result<Done>;
+    fn execute(&self, statement: Statement, parameters: Vec<Value>, scope: CallScope) -> Result<Done>;
     /// What names mean once they cover a text that EXECUTE may run. `None` when they have covered it before.
     fn names_for(&self, text: &str) -> Result<Option<Arc<Names>>>;
-    /// The triggers that the statement runs in.
-    fn trigger_scope(&self) -> TriggerScope;
+    /// The functions and triggers that the statement runs in.
+    fn call_scope(&self) -> CallScope;
     /// The cursors that functions have opened.
     fn cursors(&self) -> SharedCursors;
     /// COMMIT or ROLLBACK in a procedure. Also returns [`Facts::transaction_start`] of the next transaction. 2D000.
@@ -111,8 +112,8 @@ impl Host for NoHost {
         Ok(())
     }
     fn notice(&self, _: Error) {}
-    fn trigger_scope(&self) -> TriggerScope {
-        TriggerScope::default()
+    fn call_scope(&self) -> CallScope {
+        CallScope::default()
     }
     fn cursors(&self) -> SharedCursors {
         SharedCursors::default()
@@ -120,7 +121,7 @@ impl Host for NoHost {
     fn end_transaction(&self, _: bool, _: bool) -> Result<(Done, i64)> {
         Err(invalid_termination())
     }
-    fn execute(&self, _: Statement, _: Vec<Value>, _: TriggerScope) -> Result<Done> {
+    fn execute(&self, _: Statement, _: Vec<Value>, _: CallScope) -> Result<Done> {
         refused("a function that runs statements")
     }
     fn utility(&self, _: &str) -> Result<Done> {

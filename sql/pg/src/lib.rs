@@ -21,7 +21,7 @@
 //!   here                                                    the session, as the crates behind the door want it
 //!   own  sizes  caseless  system  once  scans  lookups      what FlareDB answers otherwise than they do
 //!   leading  postponed  locators                            which rows a query needs, and when it computes its columns
-//!   host  statement  tree  names  types  facts              data
+//!   host  call_scope  statement  tree  names  types  facts  data
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
 //! ```
@@ -36,6 +36,7 @@ pub mod access;
 pub mod alter_table;
 mod analysis;
 pub mod authority;
+pub mod call_scope;
 mod calls;
 mod caseless;
 pub mod comment;
@@ -83,6 +84,7 @@ mod privileges;
 pub mod probes;
 pub mod qualifiers;
 pub mod refcursors;
+mod regression;
 pub mod relations;
 mod restate;
 pub mod role;
@@ -110,6 +112,7 @@ mod views;
 mod walk;
 
 pub use alter_table::{AlterTable, TableAction, TableChange, TableName};
+pub use call_scope::CallScope;
 pub use computation::Computation;
 pub use copy::Copy;
 pub use cursor::{Declare, Fetch, Motion};
@@ -131,7 +134,7 @@ pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
 pub use scans::{Scan, Source};
 pub use sieve::Sieve;
-pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, TriggerScope, Write, Written};
+pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, Write, Written};
 pub use system::SystemColumns;
 pub use tree::Strength;
 pub use triggers::{DeferrableTrigger, Event, Firing, OldAndNew, Operation, Timing, TriggerModes};

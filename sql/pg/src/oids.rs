@@ -26,6 +26,9 @@ pub(crate) const SQL: u32 = 14;
 /// `pg_rewrite.ev_type` of what a view reads.
 pub(crate) const VIEWS: u8 = b'1';
 
+/// The oids of the functions that FlareDB answers itself are PostgreSQL's plus this. No object of a user reaches it.
+pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
+
 /// Oids of the table with id 0 and its row type; each table has [`TABLE_OIDS`].
 const FIRST_TABLE: u32 = 1_000_000;
 /// A relation, its row type, the type's array; and what the engine makes for columns: expressions, a place for long values.

@@ -16,11 +16,11 @@ use rupg_types::{Array, Value, oid::TEXT};
 use crate::{
     Host, Names, SqlState, caseless, extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
-    json_subscripts, partition_tree, sizes, standard, walk,
+    json_subscripts,
+    oids::OWN_FUNCTIONS,
+    partition_tree, regression, sizes, standard, walk,
 };
 
-/// Oids of ours are PostgreSQL's plus this, which no object of a user reaches.
-const OFFSET: u32 = 3_000_000_000;
 /// The schema of those that the engine does not have; functions look there before `pg_catalog`.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
 /// `pg_language.oid` of the language whose functions the engine hands to its session.
@@ -47,6 +47,8 @@ enum Run {
     Flagged,
     /// From the values, their types and the settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
+    /// An aggregate of two variables, or a function of its state.
+    Regression,
     /// Rows of JSON.
     JsonRows(Form),
     /// Unchanged, once there is room for its result.
@@ -126,6 +128,9 @@ fn replacement(function: u32) -> Option<Run> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
         .or_else(|| CASELESS.contains(&function).then_some(Run::Caseless))
+        .or_else(|| {
+            (regression::AGGREGATES.contains(&function) || regression::has_state(function)).then_some(Run::Regression)
+        })
         .or_else(|| sizes::estimate(function).map(Run::Sized))
         .or_else(|| caseless::flags_place(function).map(|_| Run::Flagged))
 }
@@ -213,19 +218,24 @@ pub(crate) fn register() {
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
             let is_known = rupg_func::kernel(row.oid).is_some()
-                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Flagged));
+                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Flagged | Run::Regression));
             let (name, namespace) = if is_known { ("", row.namespace) } else { (row.name, NAMESPACE) };
-            builtin::add_system_proc(ProcRow { oid: row.oid + OFFSET, lang: HANDED_OUT, name, namespace, ..*row });
+            builtin::add_system_proc(ProcRow {
+                oid: row.oid + OWN_FUNCTIONS,
+                lang: HANDED_OUT,
+                name,
+                namespace,
+                ..*row
+            });
         }
-        standard::rows(OFFSET, HANDED_OUT).for_each(builtin::add_system_proc);
-        builtin::add_system_proc(json_subscripts::row(OFFSET, HANDED_OUT));
+        standard::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
     });
 }
 
 /// Has a query call them.
 pub(crate) fn put_in(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| {
-        fifteen::mend_regressions(expr);
         expr.each_mut(0, &mut |expr, _| {
             // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
@@ -237,6 +247,8 @@ pub(crate) fn put_in(query: &mut Query) {
                 // The engine does not tell a handed out function that VARIADIC was said.
                 ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
                 ExprKind::Func(call) => &mut call.oid,
+                ExprKind::Agg(call) => &mut call.oid,
+                ExprKind::Window(call) => &mut call.oid,
                 ExprKind::ScalarArrayOp { func, args, .. } if ILIKE.contains(func) => {
                     lower_operands(args);
                     return false;
@@ -244,7 +256,7 @@ pub(crate) fn put_in(query: &mut Query) {
                 _ => return false,
             };
             if is_replaced(*function) {
-                *function += OFFSET;
+                *function += OWN_FUNCTIONS;
             }
             false
         });
@@ -272,7 +284,7 @@ pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
 /// For ILIKE ANY and ALL, where the engine calls only its own functions.
 fn lower_operands(operands: &mut [Expr]) {
     let [text, patterns] = operands else { return };
-    let lower = |text| Expr::new(ExprKind::Func(plain_call(LOWER + OFFSET, vec![text])), TEXT);
+    let lower = |text| Expr::new(ExprKind::Func(plain_call(LOWER + OWN_FUNCTIONS, vec![text])), TEXT);
     *text = lower(text.clone());
     let element = Box::new(lower(Expr::new(ExprKind::CaseTest, TEXT)));
     patterns.kind = ExprKind::ArrayCoerce { arg: Box::new(patterns.clone()), element, form: CastForm::Implicit };
@@ -280,12 +292,12 @@ fn lower_operands(operands: &mut [Expr]) {
 
 /// The function is one of them.
 pub(crate) fn is_own(function: u32) -> bool {
-    (OFFSET..OFFSET + FIRST_NORMAL_OID).contains(&function)
+    (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
 }
 
 /// PostgreSQL's function that one of them stands for; any other function itself.
 pub(crate) fn original(function: u32) -> u32 {
-    if is_own(function) { function - OFFSET } else { function }
+    if is_own(function) { function - OWN_FUNCTIONS } else { function }
 }
 
 /// The name of an extension's function that the session answers.
@@ -331,6 +343,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Amended(amend)) => amend(newer()?),
         // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
+        Some(Run::Regression) => regression::call(oid, call, arguments)?,
         Some(Run::Called(run)) => run(call, arguments)?,
         _ => value(function, arguments, around)?,
     };
@@ -339,7 +352,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
 
 fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Value> {
     let Some(run) = replacement(original(function)) else {
-        let row = builtin::proc_by_oid(function - OFFSET);
+        let row = builtin::proc_by_oid(function - OWN_FUNCTIONS);
         let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
         return around.host.call(row.name, row.argtypes, arguments, row.rettype);
     };
@@ -357,6 +370,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Flagged
         | Run::Sized(_)
         | Run::Called(_)
+        | Run::Regression
         | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
 }

@@ -30,24 +30,6 @@ pub struct Statement {
     pub(crate) refusal: Option<Error>,
 }
 
-/// What a statement knows of the triggers that it runs in.
-#[derive(Clone, Debug, Default)]
-pub struct TriggerScope {
-    /// `pg_trigger_depth()`
-    pub(crate) depth: i32,
-    /// The transition tables. Only the trigger function's own statements see them.
-    pub(crate) tables: Vec<TransitionTable>,
-}
-
-/// OLD TABLE or NEW TABLE.
-#[derive(Clone, Debug)]
-pub(crate) struct TransitionTable {
-    pub name: String,
-    /// The oid of the table whose columns it has.
-    pub relation: u32,
-    pub rows: Arc<Rows>,
-}
-
 /// A check of rows against the policies of their table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowCheck {
@@ -226,6 +208,23 @@ impl Statement {
     pub fn is_mutable(&self) -> bool {
         let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
         called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
+    }
+
+    /// PostgreSQL's name of a statement that writes or locks rows.
+    pub(crate) fn writing_command(&self) -> Option<&'static str> {
+        use rupg_sql::nodes::LockClauseStrength as Lock;
+        Some(match (self.query.write.as_ref().map(|write| write.kind), self.query.row_marks.first()) {
+            (Some(WriteKind::Insert), _) => "INSERT",
+            (Some(WriteKind::Update), _) => "UPDATE",
+            (Some(WriteKind::Delete), _) => "DELETE",
+            (Some(WriteKind::Merge), _) => "MERGE",
+            (None, Some(mark)) if mark.strength == Lock::LCS_FORKEYSHARE => "SELECT FOR KEY SHARE",
+            (None, Some(mark)) if mark.strength == Lock::LCS_FORSHARE => "SELECT FOR SHARE",
+            (None, Some(mark)) if mark.strength == Lock::LCS_FORNOKEYUPDATE => "SELECT FOR NO KEY UPDATE",
+            (None, Some(_)) => "SELECT FOR UPDATE",
+            (None, None) if self.query.ctes.iter().any(|cte| cte.write.is_some()) => "SELECT",
+            (None, None) => return None,
+        })
     }
 
     /// What its names mean.

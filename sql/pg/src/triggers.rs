@@ -14,6 +14,7 @@ use rupg_types::Value;
 
 use crate::{
     Names,
+    call_scope::TransitionTable,
     calls::{self, Calls},
     extensions::base_type,
     fifteen,
@@ -21,7 +22,7 @@ use crate::{
     host::Run,
     oids::{PUBLIC, object_of, oid_of},
     parsed::{WriteKind, not_yet},
-    statement::{Rows, Tables, TransitionTable, TriggerScope},
+    statement::{Rows, Tables},
     trigger_functions,
 };
 
@@ -278,7 +279,9 @@ impl Firing {
         };
         let tables =
             [&trigger.old_table, &trigger.new_table].into_iter().zip(&self.transition).filter_map(table).collect();
-        let scope = TriggerScope { depth: here.trigger_scope().depth + 1, tables };
+        // An AFTER trigger sees the rows of its statement in any case.
+        let mut scope = here.call_scope().of_function(true);
+        (scope.depth, scope.tables) = (scope.depth + 1, tables);
         here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call)))
             .map_err(fifteen::worded)
     }

@@ -21,6 +21,7 @@ use crate::{
     extensions::base_type,
     fifteen,
     oids::{self, object_of},
+    regression,
 };
 
 pub use rupg_pgcatalog::builtin::TypeRow;
@@ -44,7 +45,8 @@ pub(crate) fn use_names(names: &Names) {
     use_types(names.types().to_vec());
 }
 
-pub(crate) fn use_types(types: Vec<SessionType>) {
+pub(crate) fn use_types(mut types: Vec<SessionType>) {
+    types.extend(regression::aggregates(oids::OWN_FUNCTIONS));
     USED.set(0);
     builtin::use_session_types(types);
 }

@@ -354,8 +354,7 @@ fn keyed_by(
     match key.map(Key::beside_rows) {
         Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),
         other => {
-            let id = columns.len() as u32 + 1;
-            columns.push(row_id(id));
+            columns.push(row_id());
             (None, vec![columns.len() - 1], other.and_then(Result::ok))
         }
     }
@@ -377,9 +376,9 @@ pub fn multiple_keys(table: &str) -> SqlError {
     )
 }
 
-/// The hidden key of a table without one.
-pub fn row_id(id: u32) -> ColumnDescriptor {
-    let column = ColumnDescriptor::new(id, ROW_ID_COLUMN, PgType::Int8.plain());
+/// The hidden key of a table without one. Its id is 0, so that it takes no `attnum`.
+pub fn row_id() -> ColumnDescriptor {
+    let column = ColumnDescriptor::new(0, ROW_ID_COLUMN, PgType::Int8.plain());
     ColumnDescriptor { nullable: false, hidden: true, ..column }
 }
 

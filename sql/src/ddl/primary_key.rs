@@ -60,8 +60,7 @@ pub async fn add_key(
 pub async fn drop(gateway: &Arc<Gateway>, pending: &mut Pending, table: &Table, alone: &Alone) -> SqlResult<()> {
     let mut new = foreign_key::next(table);
     let mut sources: Vec<Source> = (0..new.columns.len()).map(Source::Column).collect();
-    new.columns.push(create_table::row_id(new.next_column_id));
-    new.next_column_id += 1;
+    new.columns.push(create_table::row_id());
     (new.key, new.primary_key) = (vec![new.columns.len() - 1], None);
     sources.push(Source::RowId);
     let what = "DROP CONSTRAINT of a primary key";

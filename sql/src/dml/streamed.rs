@@ -2,8 +2,7 @@
 //!
 //! ```text
 //!   source ─► the first chunk ─► the source has ended: its rows are changed, as few rows always are
-//!                └─► there is more: what the transaction wrote before is spilled, and the source reads on without what it
-//!                    writes from now on ─► chunk ─► lock, change, make room ─► chunk ─► …
+//!                └─► there is more: the source reads on, without what is written ─► chunk ─► lock, change, make room ─► chunk ─► …
 //! ```
 //!
 //! When a locked row of a later chunk has changed since the snapshot, the changes are taken back, and everything is looked for again
@@ -48,43 +47,25 @@ pub struct Streamed<'a> {
     pub plan: &'a Plan,
     /// What it works with.
     pub work: &'a Work<'a>,
+    /// What its source reads through: [`Reader::as_statement`].
+    pub reader: &'a Reader,
     /// The table.
     pub target: &'a Target,
 }
 
-/// Where a statement's rows come from, chunk by chunk.
-struct Source {
-    rows: Rows,
-    reader: Reader,
-    /// There was a chunk, and more are to come.
-    detached: bool,
-}
-
-impl Source {
-    /// The next batches, about a chunk of them; none at the end. Before the second chunk is read nothing may be written.
-    async fn chunk(&mut self) -> SqlResult<(Vec<RecordBatch>, bool)> {
-        let (mut batches, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        while rows < CHUNK_ROWS && bytes < CHUNK_BYTES {
-            let Some(batch) = self.rows.next_batch().await? else { return Ok((batches, true)) };
-            rows += batch.num_rows();
-            bytes += batch.get_array_memory_size();
-            batches.push(batch);
-        }
-        if !self.detached {
-            self.reader.detach().await?;
-            self.detached = true;
-        }
-        Ok((batches, false))
+/// The next batches of a statement's source, about a chunk of them; `true` when they are the last.
+async fn chunk(source: &mut Rows) -> SqlResult<(Vec<RecordBatch>, bool)> {
+    let (mut batches, mut rows, mut bytes) = (Vec::new(), 0, 0);
+    while rows < CHUNK_ROWS && bytes < CHUNK_BYTES {
+        let Some(batch) = source.next_batch().await? else { return Ok((batches, true)) };
+        rows += batch.num_rows();
+        bytes += batch.get_array_memory_size();
+        batches.push(batch);
     }
+    Ok((batches, false))
 }
 
 impl Streamed<'_> {
-    async fn source(&self, reader: &Reader) -> SqlResult<Source> {
-        let reader = reader.as_statement();
-        let rows = self.plan.start(reader.clone()).await?;
-        Ok(Source { rows, reader, detached: false })
-    }
-
     fn txn(&self) -> &Txn {
         self.work.reader.txn(self.target.table.storage_id)
     }
@@ -93,10 +74,10 @@ impl Streamed<'_> {
     pub async fn insert(&self) -> SqlResult<usize> {
         let (target, work) = (self.target, self.work);
         let certainty = work.certainty(target.table.storage_id);
-        let mut source = self.source(&work.reader).await?;
+        let mut source = self.plan.start(self.reader.clone()).await?;
         let (mut count, mut later) = (0, Later::default());
         loop {
-            let (batches, last) = source.chunk().await?;
+            let (batches, last) = chunk(&mut source).await?;
             let mut rows = Vec::new();
             for batch in &batches {
                 add_new(batch, target, work, &mut rows).await?;
@@ -116,7 +97,7 @@ impl Streamed<'_> {
     pub async fn modify(&self, assigned: Option<&[usize]>) -> SqlResult<usize> {
         let locks = self.work.locking(self.target.table.storage_id).is_some();
         let place = locks.then(|| self.txn().savepoint());
-        let mut reader = self.work.reader.clone();
+        let mut reader = self.reader.clone();
         for _ in 0..MAX_ROUNDS {
             if let Some(count) = self.modify_once(&reader, assigned, place.as_ref()).await? {
                 return Ok(count);
@@ -140,10 +121,10 @@ impl Streamed<'_> {
             Some(assigned) => target.update_lock(assigned.iter().copied()),
             None => RowLockMode::Update,
         };
-        let mut source = self.source(reader).await?;
+        let mut source = self.plan.start(reader.clone()).await?;
         let (mut count, mut seen) = (0, Seen::new(self.plan.joins));
         loop {
-            let (batches, last) = source.chunk().await?;
+            let (batches, last) = chunk(&mut source).await?;
             let mut changes: Vec<RowChange> = Vec::new();
             for batch in &batches {
                 add_changed(batch, target, assigned.unwrap_or(&[]), |key| seen.is_new(key), &mut changes)?;

@@ -35,6 +35,7 @@ use crate::{
         binder::{self, New, Surroundings, rows_of},
         explain::explain_columns,
     },
+    reader::Reader,
     session::{Backend, Field},
     statistics::Statistics,
     work::Work,
@@ -178,8 +179,10 @@ async fn stream(
     {
         return Ok(None);
     }
+    // A subquery must not see the partitions that are done.
+    let reader = &work.reader.as_statement();
     match (&change.members[..], inserts) {
-        ([(oid, _)], _) if *oid == change.oid => stream_one(context, tree, change, work).await.map(Some),
+        ([(oid, _)], _) if *oid == change.oid => stream_one(context, tree, change, (work, reader)).await.map(Some),
         // Each new row has a partition of its own.
         (_, true) => Ok(None),
         (members, false) => {
@@ -191,7 +194,7 @@ async fn stream(
             let mut count = 0;
             for (oid, member) in members.iter().filter(|(oid, _)| kept.contains(oid)) {
                 let context = Surroundings { member: Some(member), ..*context };
-                count += stream_one(&context, tree, &change.of_member(*oid)?, work).await?;
+                count += stream_one(&context, tree, &change.of_member(*oid)?, (work, reader)).await?;
             }
             Ok(Some(count))
         }
@@ -203,7 +206,7 @@ async fn stream_one(
     context: &Surroundings<'_>,
     tree: &tree::Query,
     change: &RowChange,
-    work: &Work<'_>,
+    (work, reader): (&Work<'_>, &Reader),
 ) -> SqlResult<usize> {
     let table = &change.table;
     let is_generated = table.columns.iter().any(|column| column.generated.is_some());
@@ -222,7 +225,7 @@ async fn stream_one(
     if work.links.is_some() {
         work.reader.txn(table.storage_id).guard_spills();
     }
-    let streamed = Streamed { plan: &plan, work, target: &target };
+    let streamed = Streamed { plan: &plan, work, reader, target: &target };
     match change.kind {
         WriteKind::Insert => streamed.insert().await,
         WriteKind::Delete => streamed.modify(None).await,

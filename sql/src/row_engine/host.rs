@@ -15,7 +15,7 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
-use pg::{TriggerScope, authority::Authority, refcursors::SharedCursors};
+use pg::{CallScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{sequence::Sequences, session::Backend};
@@ -51,14 +51,14 @@ pub struct Within {
     pub sql: Arc<str>,
     /// How many statements of functions are around it.
     pub depth: usize,
-    /// The triggers around it.
-    pub triggers: TriggerScope,
+    /// The functions and triggers around it.
+    pub scope: CallScope,
 }
 
 impl Within {
     /// The client's statement itself.
     pub fn client(sql: &Arc<str>) -> Self {
-        Within { sql: Arc::clone(sql), depth: 0, triggers: TriggerScope::default() }
+        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default() }
     }
 
     /// For a statement inside of this one.
@@ -223,13 +223,8 @@ impl pg::Host for SessionHost {
         };
         self.backend.notice(SqlError::from(notice).with_severity(severity));
     }
-    fn execute(
-        &self,
-        statement: pg::Statement,
-        parameters: Vec<pg::Value>,
-        triggers: TriggerScope,
-    ) -> pg::Result<pg::Done> {
-        let (statement, within) = (Box::new(statement), Within { triggers, ..self.within() });
+    fn execute(&self, statement: pg::Statement, parameters: Vec<pg::Value>, scope: CallScope) -> pg::Result<pg::Done> {
+        let (statement, within) = (Box::new(statement), Within { scope, ..self.within() });
         self.wait(|reply| Ask::Execute { statement, parameters, within, reply })
     }
     fn names_for(&self, text: &str) -> pg::Result<Option<Arc<pg::Names>>> {
@@ -242,8 +237,8 @@ impl pg::Host for SessionHost {
         within.sql = format!("{}\n{}", within.sql, needed.join(" ")).into();
         names::of(&within.sql, &catalog).map(Some).map_err(outside)
     }
-    fn trigger_scope(&self) -> TriggerScope {
-        self.within.lock().triggers.clone()
+    fn call_scope(&self) -> CallScope {
+        self.within.lock().scope.clone()
     }
     fn cursors(&self) -> SharedCursors {
         self.cursors.clone()

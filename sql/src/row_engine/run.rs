@@ -180,7 +180,10 @@ impl<'s> Run<'s> {
             return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
                 .with_detail(format!("Functions call each other {MAX_NESTED} deep at most.")));
         }
-        let (parameters, within) = (parameters.to_vec(), within.clone());
+        let (parameters, mut within) = (parameters.to_vec(), within.clone());
+        if plan.calls {
+            within.scope = within.scope.of_statement(work.reader.as_statement());
+        }
         let facts = facts(plan, work.settings, work.now_us, backend);
         let stopped = Arc::<AtomicBool>::default();
         let (ask, asks) = mpsc::unbounded_channel();

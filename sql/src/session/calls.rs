@@ -11,6 +11,7 @@ use catalog::{
     types::FormatSettings,
 };
 use futures::future::BoxFuture;
+use pg::call_scope::SharedSnapshot;
 
 use super::{
     Session,
@@ -21,6 +22,7 @@ use super::{
     transaction::State,
 };
 use crate::{
+    reader::Reader,
     row_engine::{Ask, Call, Caller, Reply, RowPlan, Within, fire_within},
     work::Work,
 };
@@ -177,7 +179,10 @@ impl Session {
             return Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
         plan.check_populated()?;
-        let (reader, filling) = self.reader().await?;
+        let (reader, filling) = match within.scope.snapshot() {
+            Some(shared) => (self.shared_reader(shared).await?, None),
+            None => self.reader().await?,
+        };
         let now_us = self.open(false)?.now_us;
         let settings = FormatSettings { now_us, ..self.settings.format.clone() };
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
@@ -209,6 +214,16 @@ impl Session {
         drop(work);
         self.commit_filling(filling).await?;
         Ok((rows, count as u64))
+    }
+
+    /// What the statements of a function that is not VOLATILE read through.
+    async fn shared_reader(&mut self, shared: &SharedSnapshot) -> SqlResult<Reader> {
+        if let Some(known) = shared.get().and_then(|snapshot| snapshot.downcast_ref::<Reader>()) {
+            return Ok(known.clone());
+        }
+        let reader = self.reader().await?.0.as_statement();
+        shared.get_or_init(|| Box::new(reader.clone()));
+        Ok(reader)
     }
 
     /// A statement of a function has no cached plan. So the gateway remembers by its scans that its rows were many.

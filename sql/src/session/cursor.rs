@@ -65,7 +65,6 @@ impl Session {
                 let (reader, _) = self.reader().await?;
                 let reader = reader.as_statement();
                 reader.main().read_ts().await?;
-                reader.detach().await?;
                 portal.reader = Some(Box::new(reader));
             }
             self.portals.insert(cursor.name.clone(), portal);

@@ -23,6 +23,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push_column(&mut rows, snapshot, table, column);
             next = column.id + 1;
         }
+        (next..table.next_column_id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
         for index in indexes::of(table) {
             for (number, column) in (1..).zip(&index.columns) {
                 push_attribute(
@@ -89,7 +90,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
     ]);
 }
 
-/// A number that a dropped column has had, or that is a hidden one's: clients such as pg_dump want them without gaps.
+/// A number that a dropped column has had: clients such as pg_dump want them without gaps.
 fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
     rows.push(&[
         ("attrelid", oid(relation)),

@@ -170,7 +170,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
                 None => "r",
             },
             method: if partitioned { 0 } else { oids::HEAP },
-            columns: table.visible().count(),
+            columns: table.next_column_id.saturating_sub(1) as usize,
             has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.special_indexes.is_empty(),
             checks: table.checks.len(),
             has_triggers: table.is_linked() || table.checks_new_rows() || snapshot.has_triggers(table.id),

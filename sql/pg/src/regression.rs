@@ -1,0 +1,96 @@
+//! The aggregates of two variables (`corr`, `covar_…`, `regr_…`) with the digits of PostgreSQL 15 (manual, 9.21). PURE.
+//!
+//! Later versions keep two more numbers in the state, to treat equal inputs apart, and round `corr` and `regr_r2` otherwise.
+//! So FlareDB has aggregates of its own, over the six numbers of version 15.
+
+use std::ops::RangeInclusive;
+
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin::{SessionAggregate, SessionType};
+use rupg_types::{Array, Value};
+
+/// `pg_proc.oid` of the aggregates, from `regr_sxx` to `corr`.
+pub(crate) const AGGREGATES: RangeInclusive<u32> = 2819..=2829;
+/// `pg_proc.oid` of their final functions, in the same order.
+const FINALS: RangeInclusive<u32> = 2807..=2817;
+/// `float8_regr_accum` and `float8_regr_combine`.
+const ACCUMULATE: u32 = 2806;
+const COMBINE: u32 = 3342;
+/// `pg_type.oid` of `float8[]`.
+const STATE: u32 = 1022;
+/// Numbers of a state: N, Sx, Sxx, Sy, Syy, Sxy.
+const NUMBERS: usize = 6;
+
+/// The function reads such a state.
+pub(crate) fn has_state(function: u32) -> bool {
+    matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
+}
+
+/// The rows of `pg_aggregate`, with `offset` on the oids of all functions.
+pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
+    AGGREGATES.zip(FINALS).map(move |(aggregate, last)| {
+        SessionType::Aggregate(SessionAggregate {
+            fnoid: offset + aggregate,
+            kind: b'n',
+            ndirect: 0,
+            transfn: offset + ACCUMULATE,
+            finalfn: offset + last,
+            finalextra: false,
+            sortop: 0,
+            transtype: STATE,
+            initval: Some("{0,0,0,0,0,0}".to_owned()),
+        })
+    })
+}
+
+/// Calls a function for which [`has_state`] holds.
+pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let state = arguments.first().map_or_else(|| Err(malformed()), numbers)?;
+    if FINALS.contains(&function) {
+        return Ok(result(function, state).map_or(Value::Null, Value::Float8));
+    }
+    // NaN in the last two places says that the inputs have differed.
+    let widened = |argument: &Value| match argument {
+        Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
+        number => Ok(number.clone()),
+    };
+    let arguments = arguments.iter().map(widened).collect::<Result<Vec<_>>>()?;
+    let Value::Array(next) = rupg_func::kernel(function).ok_or_else(malformed)?(call, &arguments)? else {
+        return Err(malformed());
+    };
+    Ok(Value::Array(Box::new(Array::one(next.values.into_iter().take(NUMBERS).collect()))))
+}
+
+fn result(function: u32, [n, sx, sxx, sy, syy, sxy]: [f64; NUMBERS]) -> Option<f64> {
+    let has_slope = sxx != 0.0;
+    match function - FINALS.start() {
+        _ if n < 1.0 => None,
+        0 => Some(sxx),
+        1 => Some(syy),
+        2 => Some(sxy),
+        3 => Some(sx / n),
+        4 => Some(sy / n),
+        5 => has_slope.then(|| if syy == 0.0 { 1.0 } else { sxy * sxy / (sxx * syy) }),
+        6 => has_slope.then(|| sxy / sxx),
+        7 => has_slope.then(|| (sy - sx * sxy / sxx) / n),
+        8 => Some(sxy / n),
+        9 => (n >= 2.0).then(|| sxy / (n - 1.0)),
+        _ => (has_slope && syy != 0.0).then(|| sxy / (sxx * syy).sqrt()),
+    }
+}
+
+fn numbers(state: &Value) -> Result<[f64; NUMBERS]> {
+    let Value::Array(state) = state else { return Err(malformed()) };
+    let number = |value: &Option<Value>| if let Some(Value::Float8(number)) = value { Some(*number) } else { None };
+    let all: Option<Vec<f64>> = state.values.iter().map(number).collect();
+    all.and_then(|all| all.try_into().ok()).ok_or_else(malformed)
+}
+
+fn array(numbers: impl Iterator<Item = f64>) -> Value {
+    Value::Array(Box::new(Array::one(numbers.map(|number| Some(Value::Float8(number))).collect())))
+}
+
+fn malformed() -> Error {
+    Error::new(rupg_common::SqlState::INVALID_PARAMETER_VALUE, "expected 6-element float8 array")
+}
