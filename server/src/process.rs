@@ -124,7 +124,7 @@ impl Server {
             engine,
             log,
             runner: threads.clone(),
-            rpc: Arc::new(GrpcRpc(channels)),
+            rpc: Arc::new(GrpcRpc::new(channels)),
             frames: streams.clone(),
             clock,
             spawn: Arc::new(tasks.clone()),

@@ -179,3 +179,30 @@ drop schema altered cascade;
 select count(*) from pg_extension where extname in ('citext', 'pg_trgm');
 drop owned by installer;
 drop role installer;
+reset search_path;
+-- A view keeps its meaning when a table gets a column with the name of another table's column.
+create table l (a int, b int);
+create table r (b int, c int);
+insert into l values (1, 2);
+insert into r values (2, 3);
+create view joined as select * from l natural join r join (select 3 as c) as q using (c);
+alter table l add column c int default 5;
+select * from joined;
+drop view joined;
+-- A child keeps a column that one parent has left to it.
+alter table r add column a int;
+create table lr () inherits (l, r);
+alter table only l drop column a;
+alter table r drop column a;
+select a from lr;
+drop table lr, l, r;
+-- Without a key, the next column gets the next number.
+create table keyless (a int, gone int);
+alter table keyless drop column gone, add column b int, add column last int;
+alter table keyless drop column last;
+select attnum, attisdropped, relnatts from pg_attribute join pg_class on oid = attrelid where relname = 'keyless' and attnum > 0 order by 1;
+drop table keyless;
+create type pg_temp.pair as (a int, b int);
+create view pg_temp.one as select 1 as a;
+select (1, 2)::pair, a from one;
+create temp view public.two as select 2;

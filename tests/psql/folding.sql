@@ -17,3 +17,10 @@ SELECT id FROM folded WHERE NOT 'Ä' || id ILIKE 'ä1' AND NOT 'Ä' || id ~* 'ä
 DROP TABLE folded;
 -- Letters beyond ASCII, without case.
 SELECT 'ÄRGER' ~* '^är\D', 'ärger' !~* 'Ä', 'Ä' ILIKE ANY (ARRAY['x', 'ä']), 'Ä'::name ILIKE 'ä', 'ä' NOT ILIKE ALL (ARRAY['Ä']);
+-- Aggregates of two variables have the digits of version 15, also for equal inputs.
+SELECT regr_avgx(y, x), regr_avgy(x, x), regr_sxx(y, x), corr(y, x), regr_r2(y, x), regr_slope(y, x), regr_intercept(y, x), covar_samp(y, x)
+FROM (SELECT 0.1::float8 AS x, g / 7.0::float8 AS y FROM generate_series(1, 7) AS g) AS q;
+SELECT regr_syy(g, g) OVER w, regr_sxy(g, -g) OVER w, covar_pop(g, g) OVER w, corr(g, g) OVER w FROM generate_series(1, 3) AS g WINDOW w AS (ORDER BY g);
+SELECT float8_regr_accum('{4,140,2900,1290,83075,15050}', 200, 100);
+-- The first of two mistakes is reported.
+SELECT '\x00' <> '\x6162'::bytea::int4;

@@ -12,6 +12,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use super::{
     MESSAGE_BYTES_MAX,
+    call_streams::CallStreams,
     channels::{Channels, reason, was_never_sent},
     stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
 };
@@ -23,21 +24,48 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_GRACE: Duration = Duration::from_millis(200);
 
 /// Calls over [`Channels`].
-pub struct GrpcRpc(pub Arc<Channels>);
+pub struct GrpcRpc {
+    channels: Arc<Channels>,
+    kv: CallStreams<KvRequest, KvResponse>,
+    pd: CallStreams<PdRequest, PdResponse>,
+    heartbeats: CallStreams<HeartbeatRequest, HeartbeatResponse>,
+}
 
 impl GrpcRpc {
+    /// Without a stream yet.
+    pub fn new(channels: Arc<Channels>) -> Self {
+        GrpcRpc { channels, kv: CallStreams::default(), pd: CallStreams::default(), heartbeats: CallStreams::default() }
+    }
+
+    fn pd_client(&self, address: &str) -> Result<PdClient<Channel>, Status> {
+        let client = PdClient::new(self.stream_channel(address)?);
+        Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn kv_client(&self, address: &str) -> Result<KvClient<Channel>, Status> {
+        let client = KvClient::new(self.stream_channel(address)?);
+        Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// [`was_never_sent`] holds for the error.
+    fn stream_channel(&self, address: &str) -> Result<Channel, Status> {
+        self.channels
+            .to(&address.into())
+            .map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
+    }
+
     fn channel(&self, address: &str) -> Result<Channel, CallError> {
-        self.0.to(&address.into()).map_err(|e| CallError::Unreachable(format!("{address}: {e}")))
+        self.channels.to(&address.into()).map_err(|e| CallError::Unreachable(format!("{address}: {e}")))
     }
 }
 
 async fn ended<T>(
     address: &str,
     limit: Duration,
-    call: impl Future<Output = Result<Response<T>, Status>>,
+    call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
     match tokio::time::timeout(limit, call).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Ok(answer)) => Ok(answer),
         Ok(Err(status)) if was_never_sent(&status) => {
             Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
         }
@@ -57,37 +85,28 @@ fn limit(header: &Option<RequestHeader>) -> Duration {
 impl NodeRpc for GrpcRpc {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
         let mut client = FoundingClient::new(self.channel(address)?);
-        ended(address, CALL_TIMEOUT, client.probe(request)).await
+        ended(address, CALL_TIMEOUT, client.probe(request)).await.map(Response::into_inner)
     }
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError> {
         let mut client = FoundingClient::new(self.channel(address)?);
-        ended(address, CALL_TIMEOUT, client.accept(request)).await
+        ended(address, CALL_TIMEOUT, client.accept(request)).await.map(Response::into_inner)
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {
-        let mut client = PdClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        ended(address, limit(&request.header), client.call(request)).await
+        let open = |sent| async move { self.pd_client(address)?.call(sent).await };
+        ended(address, limit(&request.header), self.pd.call(address, request, open)).await
     }
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError> {
-        let mut client = PdClient::new(self.channel(address)?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let limit = CALL_TIMEOUT + Duration::from_millis(request.listen_ms);
-        let exchange = async {
-            let mut answers = client.heartbeat(futures::stream::iter([request])).await?.into_inner();
-            let answer = answers.message().await?;
-            answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended without an answer"))
-        };
-        ended(address, limit, exchange).await
+        let open = |sent| async move { self.pd_client(address)?.heartbeat(sent).await };
+        ended(address, limit, self.heartbeats.call(address, request, open)).await
     }
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
-        let mut client = KvClient::new(self.channel(address)?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        ended(address, limit(&request.header), client.call(request)).await
+        let open = |sent| async move { self.kv_client(address)?.call(sent).await };
+        ended(address, limit(&request.header), self.kv.call(address, request, open)).await
     }
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError> {
         let mut client = RaftClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        ended(address, CALL_TIMEOUT, client.verify(request)).await
+        ended(address, CALL_TIMEOUT, client.verify(request)).await.map(Response::into_inner)
     }
 }
 
@@ -100,14 +119,16 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let header = Some(RequestHeader { deadline_ms: 10, ..Default::default() });
-        let rpc = GrpcRpc(Arc::default());
+        let rpc = GrpcRpc::new(Arc::default());
         let answer = rpc.pd(&address, PdRequest { header, body: None }).await;
         assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
     }
 
     #[tokio::test]
     async fn an_address_that_is_none_is_unreachable() {
-        let answer = GrpcRpc(Arc::default()).probe("no address", ProbeRequest::default()).await;
+        let answer = GrpcRpc::new(Arc::default()).probe("no address", ProbeRequest::default()).await;
+        assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
+        let answer = GrpcRpc::new(Arc::default()).kv("no address", KvRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
     }
 }

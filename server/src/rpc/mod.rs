@@ -7,10 +7,13 @@
 //!   raftstore ─ Transport ─┘   (lazy, it reconnects)           └─ Raft service ── raftstore
 //! ```
 //!
+//! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`).
+//!
 //! A call to this very node never comes here: it is handed over without serialising. What is *not* done
 //! here: retries and routing. A call either brings an answer or an error that says whether it was sent.
 
 mod backup;
+mod call_streams;
 pub mod channels;
 pub mod client;
 mod incoming;

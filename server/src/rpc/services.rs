@@ -1,8 +1,7 @@
 //! The answering side: each service hands its calls to the node.
 
-use std::{pin::Pin, sync::Arc};
+use std::sync::Arc;
 
-use futures::{Stream, StreamExt};
 use kv::{Pd as _, PdError};
 use node::Node;
 use proto::{
@@ -21,6 +20,7 @@ use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quote
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
+    call_streams::{Answers, answers},
     snapshots,
     stubs::{admin_server::Admin, founding_server::Founding, kv_server::Kv, pd_server::Pd, raft_server::Raft},
 };
@@ -42,26 +42,24 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl Kv for Services {
-    async fn call(&self, request: Request<KvRequest>) -> Answer<KvResponse> {
-        Ok(Response::new(self.node.kv(request.into_inner()).await))
+    type CallStream = Answers<KvResponse>;
+
+    async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Answer<Self::CallStream> {
+        Ok(answers(&self.node, requests.into_inner(), |node, request| async move { node.kv(request).await }))
     }
 }
 
 #[async_trait]
 impl Pd for Services {
-    async fn call(&self, request: Request<PdRequest>) -> Answer<PdResponse> {
-        Ok(Response::new(self.node.pd(request.into_inner()).await))
+    type CallStream = Answers<PdResponse>;
+    type HeartbeatStream = Answers<HeartbeatResponse>;
+
+    async fn call(&self, requests: Request<Streaming<PdRequest>>) -> Answer<Self::CallStream> {
+        Ok(answers(&self.node, requests.into_inner(), |node, request| async move { node.pd(request).await }))
     }
 
-    type HeartbeatStream = Pin<Box<dyn Stream<Item = Result<HeartbeatResponse, Status>> + Send>>;
-
     async fn heartbeat(&self, reports: Request<Streaming<HeartbeatRequest>>) -> Answer<Self::HeartbeatStream> {
-        let node = self.node.clone();
-        let answers = reports.into_inner().then(move |report| {
-            let node = node.clone();
-            async move { Ok(node.heartbeat(report?).await) }
-        });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(answers(&self.node, reports.into_inner(), |node, report| async move { node.heartbeat(report).await }))
     }
 }
 

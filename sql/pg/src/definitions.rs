@@ -2,7 +2,7 @@
 //! what is kept of an object when a table or another object that it is made of gets other names.
 
 use rupg_analyze::view_query;
-use rupg_catalog::RelKind;
+use rupg_catalog::{Column, RelKind};
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
@@ -92,6 +92,8 @@ pub struct Altered {
     pub name: (String, String),
     /// New names of the visible columns that were there, in their order; `None` for one that is gone.
     pub columns: Vec<Option<String>>,
+    /// Names of the new columns. USING and NATURAL JOIN must keep their meaning beside them.
+    pub added: Vec<String>,
 }
 
 impl Names {
@@ -415,6 +417,10 @@ impl Names {
             if let Some(column) = column {
                 catalog.rename_column(oid, number, column)?;
             }
+        }
+        // No statement reads them yet, so their types do not matter.
+        for name in &altered.added {
+            catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
         }
         names.set_catalog(catalog);
         names.call(oid, schema, name);

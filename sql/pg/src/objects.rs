@@ -277,18 +277,31 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     Some(Object { kind, schema, name, others, rule_of, tables, objects })
 }
 
-/// The statement without TEMP, for a view that it makes in this schema instead; `None` for any other statement.
-pub fn temporary_view(text: &str, schema: &str) -> Result<Option<String>> {
-    let Some(Parsed { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
-    let Some(view) = create.view.as_ref().filter(|view| view.relpersistence == b't') else { return Ok(None) };
+/// A CREATE of a temporary view or composite type, without TEMP and with this schema before the name. `None` for any other statement.
+pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
+    let relation = match parse(text)?.pop().map(|parsed| parsed.node) {
+        Some(Node::ViewStmt(create)) => create.view,
+        Some(Node::CompositeTypeStmt(create)) => create.typevar,
+        _ => None,
+    };
+    let Some(view) = relation else { return Ok(None) };
+    if view.relpersistence != b't' && view.schemaname.as_deref() != Some("pg_temp") {
+        return Ok(None);
+    }
+    if view.schemaname.as_deref().is_some_and(|said| said != "pg_temp" && said != schema) {
+        let message = "cannot create temporary relation in non-temporary schema";
+        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+    let at = usize::try_from(view.location).unwrap_or(0);
     let mut lexer = Lexer::new(text);
     let word = loop {
         let token = lexer.next_token()?;
-        if matches!(token.kind, 0 | token::TEMP | token::TEMPORARY) {
+        if token.kind == 0 || token.start >= at {
+            break at..at;
+        } else if matches!(token.kind, token::TEMP | token::TEMPORARY) {
             break token.start..token.end;
         }
     };
-    let at = usize::try_from(view.location).unwrap_or(0);
     let (Some(before), Some(between), Some(rest)) = (text.get(..word.start), text.get(word.end..at), text.get(at..))
     else {
         return Err(Error::internal("a view without a name"));

@@ -677,3 +677,22 @@ fn unsupported(operation: &AlterTableOperation) -> SqlError {
     let keywords: Vec<&str> = text.split_whitespace().take_while(is_keyword).collect();
     SqlError::unsupported(format!("ALTER TABLE … {}", keywords.join(" ")))
 }
+
+/// 0A000 for a USING that reads a column whose type an earlier action changes. PostgreSQL would read that column's old values.
+pub fn check_using(operations: &[AlterTableOperation]) -> SqlResult<()> {
+    let mut retyped = Vec::new();
+    for operation in operations {
+        if let AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { using, .. } } =
+            operation
+        {
+            if let Some(name) =
+                using.iter().flat_map(catalog::expression::columns_of).find(|name| retyped.contains(name))
+            {
+                let what = format!("USING over column \"{name}\", whose type the same statement changes before,");
+                return Err(SqlError::unsupported(what).with_hint("Change the type of that column last."));
+            }
+            retyped.push(folded(column_name));
+        }
+    }
+    Ok(())
+}

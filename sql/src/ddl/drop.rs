@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
     access::{Class, Securable, denied},
-    dependency::{self, Closure},
+    dependency::Closure,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
     names,
@@ -170,7 +170,7 @@ pub async fn run(
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
-    check_same_columns(&before, &pending.catalog, narrowed).map(|()| notices)
+    object::check_same_columns(&before, &pending.catalog, narrowed).map(|()| notices)
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
@@ -264,18 +264,4 @@ fn remove_part(pending: &mut Pending, object: &Object, part: Address) -> SqlResu
         }
     }
     Ok(())
-}
-
-/// 0A000 when a view of a table that has lost columns now reads other columns. A list of aliases names columns by their places.
-fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
-    let views = tables.iter().flat_map(|id| now.users_of(*id));
-    let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));
-    let ids = Vec::from_iter(views.map(|view| view.id));
-    let [old, new] = [before, now].map(|catalog| dependency::of(catalog, ids.iter().copied()));
-    match old.iter().find(|row| !new.contains(row)) {
-        Some(row) => {
-            Err(SqlError::unsupported(format!("DROP of a column that {} counts", before.described(row.dependent))))
-        }
-        None => Ok(()),
-    }
 }

@@ -266,6 +266,19 @@ pub fn keep_local(pending: &mut Pending, table: &Table, columns: &[String], chec
     new
 }
 
+/// The children of a table define a column or a check themselves, once ALTER TABLE ONLY drops it.
+pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &AlterTableOperation) {
+    let (columns, checks) = match operation {
+        AlterTableOperation::DropColumn { column_names, .. } => (column_names.iter().map(folded).collect(), Vec::new()),
+        AlterTableOperation::DropConstraint { name, .. } => (Vec::new(), vec![folded(name)]),
+        _ => return,
+    };
+    let children = Vec::from_iter(table.family.children.iter().filter_map(|id| pending.catalog.by_id(*id).cloned()));
+    for child in children.iter().filter(|child| child.family.partition.is_none()) {
+        keep_local(pending, child, &columns, &checks);
+    }
+}
+
 /// An heir defines a column or a check itself, and now also inherits it. Returns the notice. `before` is the catalog before the change.
 pub fn merge(
     pending: &mut Pending,

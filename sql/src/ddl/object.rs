@@ -259,8 +259,15 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
         table: before.id,
         name: (now.schema.clone(), now.name.clone()),
         columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
+        added: now
+            .visible()
+            .filter(|(_, new)| new.id >= before.next_column_id)
+            .map(|(_, new)| new.name.clone())
+            .collect(),
     };
-    let was = names_before(pending, before)?;
+    let mut earlier = CatalogSnapshot::clone(&pending.catalog);
+    earlier.put(Arc::clone(before));
+    let was = names::around(before, &earlier)?;
     let is = was.altered(&altered)?;
     // Of columns that are new only a view's `*` knows.
     let named = |table: &Table| (table.schema.clone(), table.name.clone(), columns(table));
@@ -269,12 +276,19 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let adds = known == named(before);
     let made =
         made.into_iter().filter(|object| !adds || matches!(object.kind, ObjectKind::View | ObjectKind::Condition));
-    restate(pending, &Vec::from_iter(made.map(|object| object.id)), (&was, &is))
+    restate(pending, &Vec::from_iter(made.map(|object| object.id)), (&was, &is))?;
+    if altered.added.is_empty() { Ok(()) } else { check_same_columns(&earlier, &pending.catalog, [before.id].into()) }
 }
 
-/// What names meant when a table was so.
-fn names_before(pending: &Pending, table: &Table) -> SqlResult<Arc<pg::Names>> {
-    let mut catalog = (*pending.catalog).clone();
-    catalog.put(Arc::clone(table));
-    names::around(table, &catalog)
+/// 0A000 when a view reads other columns since its tables have got or lost some. A list of aliases names columns by their places.
+pub fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
+    let views = tables.iter().flat_map(|id| now.users_of(*id));
+    let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));
+    let ids = Vec::from_iter(views.map(|view| view.id));
+    let [old, new] = [before, now].map(|catalog| catalog::dependency::of(catalog, ids.iter().copied()));
+    let Some(lost) = old.iter().find(|row| !new.contains(row)) else { return Ok(()) };
+    let view = pg::oids::object_of(lost.dependent.oid).and_then(|id| before.object(id));
+    let name = view.map_or_else(|| before.described(lost.dependent), |view| view.name.clone());
+    Err(SqlError::unsupported(format!("a change of the columns that a list of aliases in {name} counts"))
+        .with_hint("Drop the view, and create it again afterwards."))
 }

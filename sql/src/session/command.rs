@@ -678,7 +678,7 @@ impl Session {
     /// A statement about objects that the crate `pg` runs.
     async fn define(&mut self, pending: &mut Pending, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
-        let temporary = pg::objects::temporary_view(sql, &schema).ok().flatten();
+        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
         // What belongs to a table is made where that is.
         let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
@@ -778,6 +778,7 @@ impl Session {
             }
             Err(error) => return missing::altered(&pending.catalog, (&name, &alter.operations)).unwrap_or(Err(error)),
         };
+        ddl::alter::check_using(&alter.operations)?;
         let gateway = Arc::clone(&self.gateway);
         let altering = Altering { gateway: &gateway, alone };
         for operation in &alter.operations {
@@ -785,6 +786,7 @@ impl Session {
             let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(&table));
             if alter.only {
                 heirs::check_only(&table, operation)?;
+                heirs::leave_to_children(pending, &table, operation);
             }
             let before = Arc::clone(&pending.catalog);
             heirs::check(&before, &table, operation)?;

@@ -108,8 +108,20 @@ async fn served(address: &str, files: Option<TlsFiles>) -> String {
             stubs::admin_client::AdminClient::new(to()).cluster_status(wire::ClusterStatusRequest {}).await.is_ok(),
         ),
         ("backup", stubs::backup_client::BackupClient::new(to()).activity(wire::ActivityRequest {}).await.is_ok()),
-        ("kv", stubs::kv_client::KvClient::new(to()).call(wire::KvRequest::default()).await.is_ok()),
-        ("pd", stubs::pd_client::PdClient::new(to()).call(wire::PdRequest::default()).await.is_ok()),
+        (
+            "kv",
+            stubs::kv_client::KvClient::new(to())
+                .call(futures::stream::iter([wire::KvRequest::default()]))
+                .await
+                .is_ok(),
+        ),
+        (
+            "pd",
+            stubs::pd_client::PdClient::new(to())
+                .call(futures::stream::iter([wire::PdRequest::default()]))
+                .await
+                .is_ok(),
+        ),
         ("raft", stubs::raft_client::RaftClient::new(to()).verify(wire::VerifyRequest::default()).await.is_ok()),
         (
             "founding",
