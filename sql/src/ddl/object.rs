@@ -287,8 +287,10 @@ pub fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, table
     let ids = Vec::from_iter(views.map(|view| view.id));
     let [old, new] = [before, now].map(|catalog| catalog::dependency::of(catalog, ids.iter().copied()));
     let Some(lost) = old.iter().find(|row| !new.contains(row)) else { return Ok(()) };
-    let view = pg::oids::object_of(lost.dependent.oid).and_then(|id| before.object(id));
-    let name = view.map_or_else(|| before.described(lost.dependent), |view| view.name.clone());
+    let name = match before.entity(lost.dependent) {
+        Some(catalog::Entity::Object(view)) => view.name.clone(),
+        _ => before.described(lost.dependent),
+    };
     Err(SqlError::unsupported(format!("a change of the columns that a list of aliases in {name} counts"))
         .with_hint("Drop the view, and create it again afterwards."))
 }
