@@ -52,6 +52,7 @@ SELECT stable_run('UPDATE t SET n = 0');
 SELECT stable_run('SELECT * FROM t FOR SHARE');
 SELECT stable_run('WITH gone AS (DELETE FROM t RETURNING id) SELECT * FROM gone');
 SELECT stable_run('CREATE TEMP TABLE no ()');
+SELECT stable_run('CREATE OR REPLACE VIEW no AS SELECT');
 SELECT stable_run('SET work_mem = 1000');
 
 -- A cursor sees neither later writes nor the later versions of earlier ones.

@@ -264,7 +264,9 @@ impl Calls<'_, '_> {
 /// The first word of a statement; two words for CREATE, ALTER and DROP.
 fn command_name(text: &str) -> String {
     let words = text.split_whitespace().map(str::to_uppercase);
-    let words = Vec::from_iter(words.filter(|word| !matches!(&**word, "TEMP" | "TEMPORARY" | "UNIQUE")).take(2));
+    let words = Vec::from_iter(
+        words.filter(|word| !matches!(&**word, "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "UNIQUE")).take(2),
+    );
     match &words[..] {
         [first, _] if !matches!(&**first, "CREATE" | "ALTER" | "DROP") => first.clone(),
         _ => words.join(" "),
