@@ -15,8 +15,8 @@ use crate::{
         Certainty, Integrity, Links, Pair, RowLocking,
         foreign::{self, Later},
     },
-    eval::Env,
     reader::Reader,
+    scalar::Env,
     sequence::Sequences,
 };
 

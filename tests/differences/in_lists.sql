@@ -15,3 +15,14 @@ SELECT id FROM t WHERE a = 1 AND a = 2 ORDER BY id;
 DELETE FROM t WHERE a IN (1) AND a NOT IN (2, NULL);
 DELETE FROM t WHERE a IN (1, 2) AND a NOT IN (2);
 SELECT * FROM t ORDER BY id;
+
+-- The items of a list are analysed before one is compared.
+CREATE TABLE u (id int4 PRIMARY KEY, d date);
+SELECT u.id FROM u WHERE (true, d) IN ((1, 'infinity'), ('1999-12-31', min(u.d)));
+
+CREATE TABLE u (id int4 PRIMARY KEY, d date);
+SELECT u.id FROM u WHERE (true, d) IN ((1, 'infinity'), (false, d)) AND min(u.d) IS NULL;
+
+-- A correlated subquery is compared by itself, like a column.
+CREATE TABLE u (id int4 PRIMARY KEY, g couple);
+SELECT id FROM u WHERE u.g IN ((SELECT v.g FROM u v WHERE v.id = u.id), '(1,)');

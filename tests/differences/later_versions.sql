@@ -11,3 +11,26 @@ SELECT k = k::int4 FROM t;
 SELECT json_object(x, x) FROM (VALUES ('{a,NULL}'::text[])) AS v(x);
 
 SELECT json_object_agg(x, x) FROM (VALUES (NULL::text)) AS v(x);
+
+-- Numbers in other bases and with underscores came with version 16.
+SELECT '0x1F'::int4;
+
+SELECT x::numeric FROM (VALUES ('1_0.5')) AS v(x);
+
+CREATE TABLE t (id int4 PRIMARY KEY, a text);
+INSERT INTO t VALUES (1, '1_000'), (2, ' 7');
+SELECT a::int8, a::numeric(4,1), a::oid FROM t WHERE id + 0 = 2;
+SELECT a::int8 FROM t WHERE id = 1;
+
+CREATE TABLE t (id int4 PRIMARY KEY, a varchar(9));
+INSERT INTO t VALUES (1, '0b11');
+SELECT sum(a::int2) FROM t;
+
+-- Later versions read an oid with a leading zero as octal.
+SELECT '010'::oid, x::oid FROM (VALUES ('-09')) AS v(x);
+
+-- Floats whose digits are a tie, or lie midway between two floats.
+CREATE TABLE t (id int4 PRIMARY KEY, r real, d float8);
+INSERT INTO t VALUES (1, 376032.125, 1e23), (2, 90291024, 63302806214689424);
+SELECT r, d, r::text || '.', d::varchar || '.' FROM t;
+SELECT r::text, d::text FROM t WHERE id = 1;

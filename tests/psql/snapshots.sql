@@ -64,6 +64,12 @@ DELETE FROM t WHERE id = 2;
 FETCH ALL c;
 ROLLBACK;
 
+-- A STABLE function may not call a procedure.
+CREATE PROCEDURE bump_by_call() LANGUAGE sql AS 'UPDATE t SET n = n + 1';
+CREATE FUNCTION stable_call() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN CALL bump_by_call(); RETURN 1; END';
+\set SHOW_CONTEXT never
+SELECT stable_call();
+
 -- A subquery does not see the partitions that its UPDATE has done.
 CREATE TABLE parted (id int, n int) PARTITION BY LIST (id);
 CREATE TABLE parted_1 PARTITION OF parted FOR VALUES IN (1);

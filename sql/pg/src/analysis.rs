@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, MatchKind, MergeClause, Params, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
-use rupg_sql::nodes::{ColumnRef, Node, RowExpr};
+use rupg_sql::nodes::{ColumnRef, Node, ResTarget, RowExpr, SelectStmt};
 use rupg_types::{Value, oid};
 
 use crate::{
@@ -97,6 +97,47 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
     });
 }
 
+/// The error that PostgreSQL 15 reports first, in a statement whose analysis has failed with `error`.
+fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
+    let fails = |node: &Node| analyse(node).err();
+    let error = lists::error_of_item(statement, &error, fails).map_or(error, fifteen::worded);
+    let error = fifteen::later_cast_before(statement, fails).unwrap_or(error);
+    let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
+    let mut nested =
+        calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate(&analyse(&call).ok()?));
+    nested.find(is_before).unwrap_or(error)
+}
+
+/// The first few calls in select lists and HAVING that have a subquery as an argument, each as a query over its own FROM.
+fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
+    /// Each call costs an analysis.
+    const MAX_CALLS: usize = 16;
+    let mut queries = Vec::new();
+    each_node(&mut statement.clone(), &mut |node| {
+        let Node::SelectStmt(select) = node else { return };
+        let (from, with) = (&select.fromClause, &select.withClause);
+        for clause in select.targetList.iter_mut().flatten().chain(&mut select.havingClause) {
+            each_node(clause, &mut |call| {
+                let mut has_subquery = false;
+                if matches!(call, Node::FuncCall(_)) && queries.len() < MAX_CALLS {
+                    each_node(call, &mut |part| has_subquery |= matches!(part, Node::SubLink(_)));
+                }
+                if has_subquery {
+                    let target = Node::ResTarget(Box::new(ResTarget { val: Some(call.clone()), ..Default::default() }));
+                    let query = SelectStmt {
+                        targetList: vec![Some(target)],
+                        fromClause: from.clone(),
+                        withClause: with.clone(),
+                        ..Default::default()
+                    };
+                    queries.push(Node::SelectStmt(Box::new(query)));
+                }
+            });
+        }
+    });
+    queries
+}
+
 /// What rules make of a statement, and the error of COPY for it.
 type Ruled = (Vec<(Statement, bool)>, Option<Error>);
 
@@ -127,9 +168,8 @@ impl Statement {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ => {
-                    let fails =
-                        |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters).err();
-                    return analysed.map_err(|error| fifteen::later_cast_before(&node, fails).unwrap_or(error));
+                    let analyse = |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters);
+                    return analysed.map_err(|error| first_error(&node, error, analyse));
                 }
             }
         }
@@ -194,6 +234,7 @@ impl Statement {
         here: &Here<'_>,
         declared: Option<&[u32]>,
     ) -> Result<Self> {
+        nested_aggregate(&query).map_or(Ok(()), Err)?;
         let mut refusal = None;
         if let Some(authority) = here.authority() {
             privileges::check_schemas(&query, &*authority)?;
@@ -237,7 +278,7 @@ impl Statement {
             }
             _ if reads_cursor(query) => Err(not_yet("WHERE CURRENT OF")),
             _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
-            _ => nested_aggregate(query).map_or(Ok(()), Err),
+            _ => Ok(()),
         }
     }
 }

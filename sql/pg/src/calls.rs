@@ -83,6 +83,9 @@ fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -
     let known = here.now().names().and_then(|names| names.catalog().function(function));
     let is_procedure =
         known.is_some_and(|known| known.kind == b'p' && known.lang != SQL) || object_of(function) == Some(INLINE_CODE);
+    if known.is_some_and(|known| known.kind == b'p') {
+        here.call_scope().check_writes("CALL")?;
+    }
     let atomic = &here.calls().atomic;
     let outer = atomic.replace(atomic.get() + u32::from(!is_procedure));
     let scope = here.call_scope().of_function(is_procedure || known.is_none_or(|known| known.volatile == b'v'));

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use rupg_types::{DateFormat, TimeZone, Value, date_out, local_offset, timestamp_out, timestamptz_out, tz};
+use rupg_types::{DateFormat, Value, date_out, timestamp_out, timestamptz_out, tz};
 
 /// A time zone: a name of the IANA data, a distance from UTC, or POSIX rules (`EST5EDT`).
 #[derive(Clone)]
@@ -24,14 +24,6 @@ impl Zone {
     /// The name as SHOW shows it: `Europe/Vienna`, `<+05:30>-05:30`.
     pub fn name(&self) -> &str {
         self.0.name()
-    }
-    /// Seconds east of UTC, at an instant in seconds since 1970.
-    pub fn offset(&self, instant: i64) -> i32 {
-        self.0.at(instant).0
-    }
-    /// The instant at which clocks show a time, both in seconds since 1970. In a gap the offset before it counts, in an overlap the one after.
-    pub fn instant(&self, local: i64) -> i64 {
-        local_offset(local, &*self.0).1
     }
     pub(crate) fn rules(&self) -> Arc<tz::Zone> {
         Arc::clone(&self.0)
@@ -68,22 +60,21 @@ pub fn show(value: &Value, format: DateFormat, zone: &Zone, out: &mut String) {
 
 #[cfg(test)]
 mod tests {
+    use rupg_types::TimeZone;
+
     use super::*;
 
     #[test]
     fn clocks_go_forward_and_back() {
         let vienna = Zone::named("europe/vienna").unwrap();
         assert_eq!(vienna.name(), "Europe/Vienna");
-        // 2024-03-31 02:30 is in the gap, 2024-10-27 02:30 comes twice.
-        assert_eq!(vienna.instant(1_711_852_200), 1_711_848_600);
-        assert_eq!(vienna.instant(1_729_996_200), 1_729_992_600);
-        assert_eq!((vienna.offset(1_711_846_799), vienna.offset(1_711_846_800)), (3600, 7200));
+        assert_eq!((vienna.0.at(1_711_846_799).0, vienna.0.at(1_711_846_800).0), (3600, 7200));
     }
 
     #[test]
     fn zones_may_be_written_as_posix_writes_them() {
         for (name, east) in [("<+05:30>-05:30", 19_800), ("UTC+3", -10_800), ("-04:15", 15_300), ("GMT", 0)] {
-            assert_eq!(Zone::named(name).map(|zone| zone.offset(0)), Some(east), "{name}");
+            assert_eq!(Zone::named(name).map(|zone| zone.0.at(0).0), Some(east), "{name}");
         }
         for wrong in ["Nowhere/Land", "UTC--3", "XYZ+3:00:30"] {
             assert_eq!(Zone::named(wrong), None, "{wrong}");

@@ -130,6 +130,11 @@ impl<'a> Here<'a> {
         Here::knowing(facts, Known::Types(types::names_of(oid)))
     }
 
+    /// For built-in functions over built-in types.
+    pub(crate) fn without_names(facts: &'a Facts) -> Self {
+        Here::knowing(facts, Known::Types(None))
+    }
+
     fn knowing(facts: &'a Facts, names: Known<'a>) -> Self {
         facts.user.authority.iter().for_each(|authority| authority.role_names().install());
         Here {
@@ -403,8 +408,7 @@ impl rupg_analyze::Env for Here<'_> {
         self.facts.database.clone()
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
-        fifteen::check_input(oid, text)?;
-        crate::extensions::base_type::forms::input(oid, text, type_mod, self)
+        crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)
     }
     fn catalog(&self) -> Option<&Catalog> {
         self.names().map(|names| &**names.catalog())

@@ -29,8 +29,7 @@ pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
 
 /// The input function. 22P02 and the like.
 pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value> {
-    fifteen::check_input(oid, text)?;
-    forms::input(oid, text, type_mod, &calls::about(facts, oid))
+    forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, &calls::about(facts, oid))
 }
 
 /// Refuses a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields of rows.
@@ -55,9 +54,7 @@ pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> 
     if value.is_null() {
         return Ok(None);
     }
-    let mut out = Vec::new();
-    rupg_func::output(oid, value, &calls::about(facts, oid), &mut out)?;
-    String::from_utf8(out).map(Some).map_err(|_| rupg_common::Error::internal("an output is not UTF-8"))
+    fifteen::output(oid, value, &calls::about(facts, oid)).map(Some)
 }
 
 /// The binary form of a `tsquery` without operands.
@@ -160,8 +157,6 @@ impl Names {
         if value.is_null() {
             return Ok(None);
         }
-        let mut out = Vec::new();
-        rupg_func::output(oid, value, &Here::naming(facts, self), &mut out)?;
-        String::from_utf8(out).map(Some).map_err(|_| rupg_common::Error::internal("an output is not UTF-8"))
+        fifteen::output(oid, value, &Here::naming(facts, self)).map(Some)
     }
 }

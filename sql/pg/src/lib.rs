@@ -14,7 +14,7 @@
 //! ```text
 //!   run  locks  settle  triggers  computation  probes  sieve  statements over rows
 //!   restate  dependencies                                   objects among each other
-//!   io  tables  definitions  display                        values and objects outside of statements
+//!   io  builtin  tables  definitions  display               values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
@@ -36,6 +36,7 @@ pub mod access;
 pub mod alter_table;
 mod analysis;
 pub mod authority;
+mod builtin;
 pub mod call_scope;
 mod calls;
 mod caseless;
@@ -53,6 +54,7 @@ pub mod extensions;
 pub mod facts;
 pub mod families;
 pub mod fifteen;
+pub mod floats;
 mod fold;
 mod here;
 pub mod host;
@@ -112,6 +114,7 @@ mod views;
 mod walk;
 
 pub use alter_table::{AlterTable, TableAction, TableChange, TableName};
+pub use builtin::{Builtin, CastContext};
 pub use call_scope::CallScope;
 pub use computation::Computation;
 pub use copy::Copy;

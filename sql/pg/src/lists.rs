@@ -7,7 +7,10 @@
 //!
 //! The parsed tree is changed before it is analysed (`transformAExprIn` of `parse_expr.c`).
 
-use rupg_sql::nodes::{A_Expr, A_Expr_Kind, BoolExpr, BoolExprType, List, Node, SelectStmt, WithClause};
+use rupg_common::Error;
+use rupg_sql::nodes::{
+    A_Expr, A_Expr_Kind, Alias, BoolExpr, BoolExprType, ColumnRef, List, Node, RowExpr, SelectStmt, WithClause,
+};
 
 /// Changes all lists of a statement.
 pub(crate) fn spell_out(node: &mut Node) {
@@ -58,16 +61,73 @@ fn compared(list: &A_Expr) -> Option<Node> {
     Some(Node::BoolExpr(Box::new(BoolExpr { boolop, args, location: list.location })))
 }
 
-/// It names a column, outside of subqueries.
+/// PostgreSQL analyses all items of a list before it compares one. So the error of an item comes before `error`, if that is one of a comparison.
+pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
+    /// No statement has so many bytes.
+    const BEHIND_ITEMS: i32 = i32::MAX;
+    let place = i32::try_from(error.position()?).ok()?;
+    let mut statement = statement.clone();
+    let mut open = vec![&mut statement];
+    let (list, mut items) = loop {
+        let node = open.pop()?;
+        let items = match &*node {
+            Node::BoolExpr(list) if list.location == place => list.args.iter().flatten().flat_map(items_of).collect(),
+            _ => List::new(),
+        };
+        if !items.is_empty() {
+            break (node, items);
+        }
+        children(node, &mut open);
+    };
+    // A column that no table has ends the trial behind the items.
+    let end = ColumnRef { fields: vec![Some(Node::String("".into()))], location: BEHIND_ITEMS };
+    items.push(Some(Node::ColumnRef(Box::new(end))));
+    *list = Node::RowExpr(Box::new(RowExpr { args: items, location: place, ..RowExpr::default() }));
+    fails(&statement).filter(|error| error.position() != usize::try_from(BEHIND_ITEMS).ok())
+}
+
+/// The items that one comparison of a spelled out list has.
+fn items_of(comparison: &Node) -> List {
+    match comparison {
+        Node::A_Expr(compared) => match &compared.rexpr {
+            Some(Node::List(items)) => items.clone(),
+            item => vec![item.clone()],
+        },
+        _ => List::new(),
+    }
+}
+
+/// It names a column of its query.
 fn reads_column(node: &mut Node) -> bool {
     match node {
         Node::ColumnRef(_) => return true,
-        Node::SubLink(_) | Node::A_Const(_) => return false,
+        Node::SubLink(_) => return is_correlated(node),
+        Node::A_Const(_) => return false,
         _ => {}
     }
     let mut inner = Vec::new();
     children(node, &mut inner);
     inner.into_iter().any(reads_column)
+}
+
+/// A subquery names a column with a relation that is not its own. Only analysis knows whose a column without a relation is.
+fn is_correlated(subquery: &mut Node) -> bool {
+    let (mut open, mut own, mut named) = (vec![subquery], Vec::new(), Vec::new());
+    while let Some(node) = open.pop() {
+        let alias = |alias: &Option<Box<Alias>>| alias.as_ref().and_then(|alias| alias.aliasname.clone());
+        match &*node {
+            Node::RangeVar(table) => own.extend(alias(&table.alias).or_else(|| table.relname.clone())),
+            Node::RangeSubselect(inner) => own.extend(alias(&inner.alias)),
+            Node::RangeFunction(function) => own.extend(alias(&function.alias)),
+            Node::JoinExpr(join) => own.extend(alias(&join.alias)),
+            Node::ColumnRef(column) if let [Some(Node::String(relation)), _] = &column.fields[..] => {
+                named.push(relation.clone());
+            }
+            _ => {}
+        }
+        children(node, &mut open);
+    }
+    named.iter().any(|relation| !own.contains(relation))
 }
 
 fn each<'a>(list: &'a mut List, out: &mut Vec<&'a mut Node>) {

@@ -59,6 +59,8 @@ enum Run {
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// `current_schema()`.
 const CURRENT_SCHEMA: u32 = 1402;
+/// `int4in`. Its replacement is a cast by way of the text, between any two types.
+const VIA_TEXT: u32 = 42;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
@@ -66,6 +68,7 @@ pub(crate) const UNNEST: u32 = 2331;
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
+    (VIA_TEXT, Run::Called(fifteen::via_text)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
     // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
@@ -205,7 +208,8 @@ fn asks_session(row: &ProcRow) -> bool {
     row.kind == b'f' && !row.retset && is_sessions(row.name)
 }
 
-fn is_replaced(function: u32) -> bool {
+/// FlareDB runs a function of its own in the place of this one.
+pub(crate) fn is_replaced(function: u32) -> bool {
     function < FIRST_NORMAL_OID
         && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
 }
@@ -241,6 +245,11 @@ pub(crate) fn put_in(query: &mut Query) {
             let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
             if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
                 expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
+            }
+            if let ExprKind::CoerceViaIo(value, _) = &expr.kind
+                && fifteen::casts_otherwise(value.ty, expr.ty)
+            {
+                expr.kind = ExprKind::Func(plain_call(VIA_TEXT, vec![Expr::clone(value)]));
             }
             let function = match &mut expr.kind {
                 ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,

@@ -24,27 +24,20 @@ pub(crate) fn leave_out(query: &mut Query) {
     visit_mut(query, &mut |query| of_one(query, &readers));
 }
 
-/// `EXISTS (… GROUP BY ROLLUP (a))` is true even without rows. The engine leaves groups out of EXISTS, but not with HAVING.
+/// `EXISTS (SELECT count(*) …)` and `EXISTS (… GROUP BY ROLLUP (a))` are true even without rows.
+///
+/// The engine leaves groups out of EXISTS where it sees no aggregate, but not with HAVING. Constant folding may take the last aggregate away.
 fn keep_sets(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, depth| {
         if let ExprKind::SubLink(link) = &mut expr.kind
             && link.kind == SubLinkKind::Exists
-            && (!link.query.grouping_sets.is_empty()
-                || link.query.targets.iter().any(|target| has_inner_aggregate(&target.expr)))
+            && (!link.query.grouping_sets.is_empty() || (link.query.grouped && link.query.group.is_empty()))
         {
             let always = || Expr { kind: ExprKind::Const(Value::Bool(true)), ty: BOOL, typmod: -1, location: None };
             link.query.having.get_or_insert_with(always);
         }
         depth > 0
     });
-}
-
-/// A subquery of the expression holds an aggregate of the expression's own query. The engine overlooks that one in EXISTS.
-fn has_inner_aggregate(expr: &Expr) -> bool {
-    let mut is_one = |expr: &Expr, depth| {
-        matches!(&expr.kind, ExprKind::Agg(call) if depth > 0 && call.levels_up == depth).then_some(())
-    };
-    expr.find(0, &mut is_one).is_some()
 }
 
 /// The statement has a query of WITH whose columns are all computed, read or not.

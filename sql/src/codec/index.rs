@@ -42,8 +42,8 @@ use super::{
 };
 use crate::{
     ddl::check,
-    eval::{Env, Scalar},
     row_engine::Expression,
+    scalar::{Env, Scalar},
 };
 
 /// The format of an entry's value.

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, FormatSettings, binary, text, values},
+    types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
 };
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
     ddl::default,
     dml::Target,
-    eval::{Env, Scalar, cast},
+    scalar::{Env, Scalar, Typed, assignment},
     statement::{
         CopyStatement,
         copy::{Header, Kind, Layout},
@@ -39,8 +39,8 @@ pub struct Input {
     template: Vec<Datum>,
     /// Defaults that differ from row to row, with their columns; and when the transaction began.
     computed: (Vec<(usize, Scalar)>, i64),
-    /// Columns that a sequence fills.
-    drawn: Vec<usize>,
+    /// Columns that a sequence fills, each with what it makes of a row that holds the sequence's value.
+    drawn: Vec<(usize, Scalar)>,
     /// Rows are whole, and checked against it.
     target: Option<Target>,
     source: Source,
@@ -123,8 +123,11 @@ impl Input {
             if column.hidden {
                 input.template[at] = Datum::Int8(0);
             } else if column.sequence.is_some() && !is_copied {
-                input.template[at] = cast::cast(Datum::Int8(0), column.column_type, false, settings)?;
-                input.drawn.push(at);
+                let value = Typed { scalar: Scalar::Column(0), column_type: PgType::Int8.plain() };
+                let stored = assignment(value, column.column_type, &column.name)
+                    .map_err(|refusal| refusal.into_error("COPY with a sequence for a column of this type"))?;
+                input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
+                input.drawn.push((at, stored));
             } else if let Some(default) = column.default.as_ref().filter(|_| !is_copied) {
                 let default = default::compile(default, column, &target.table.family.callable)?;
                 match default.is_volatile() {
@@ -146,7 +149,7 @@ impl Input {
         self.layout.kind == Kind::Binary
     }
     /// Positions of the columns that a sequence fills: rows come with 0 there, and their writer puts the values in.
-    pub fn drawn(&self) -> &[usize] {
+    pub fn drawn(&self) -> &[(usize, Scalar)] {
         &self.drawn
     }
     /// False when a CHECK constraint has to wait for the values of sequences. The writer checks the rows then.

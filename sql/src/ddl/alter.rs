@@ -42,9 +42,9 @@ use super::{
 };
 use crate::{
     codec::table::alone,
-    eval::{Env, Scalar},
     gateway::Gateway,
     row_engine::Expression,
+    scalar::{Env, Scalar},
     statement::{Command, parse_one, sequence::identity_options, type_names},
 };
 

@@ -11,7 +11,7 @@ use sqlparser::ast::Expr;
 
 use crate::{
     codec::table::TableCodec,
-    eval::{Compiler, Env, ParamTypes, Refusal},
+    scalar::{Compiler, Env, ParamTypes},
     statement::borders::Borders,
 };
 
@@ -48,10 +48,7 @@ fn key_columns(table: &TableDescriptor) -> SqlResult<Vec<&ColumnDescriptor>> {
 
 fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
     let compiled = Compiler::new(ParamTypes::default()).assigned(expr, column.column_type, &column.name);
-    let scalar = compiled.map_err(|refusal| match refusal {
-        Refusal::Error(error) => error,
-        Refusal::Unknown => SqlError::unsupported(format!("the border {expr}")),
-    })?;
+    let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
     match scalar.eval(env)? {
         Datum::Null => {
             let message = format!("a border of column \"{}\" must not be null", column.name);

@@ -1,9 +1,6 @@
 //! CHECK constraints: kept as text in the descriptor, compiled where rows are written. PURE.
 
-use std::{
-    ops::ControlFlow,
-    sync::{Arc, LazyLock},
-};
+use std::{ops::ControlFlow, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, TableDescriptor,
@@ -11,17 +8,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     expression::{columns_of, parsed},
     name::folded,
-    types::{Datum, FormatSettings, PgType},
+    types::{Datum, PgType},
 };
 use sqlparser::ast::{BinaryOperator, CheckConstraint, Expr, UnaryOperator, visit_expressions};
 
 use crate::{
-    eval::{Compiler, Env, ParamTypes, Refusal, Scalar},
     row_engine::Expression,
+    scalar::{Compiler, Env, ParamTypes, Refusal, Scalar},
 };
-
-/// What expressions read that depend on no session.
-static SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
 
 /// A CHECK as it was said.
 pub struct Said {
@@ -63,8 +57,7 @@ impl Check {
     pub fn holds(&self, row: &[Datum]) -> SqlResult<bool> {
         let scalar = self.scalar.as_ref();
         let scalar = scalar.ok_or_else(|| SqlError::internal(format!("constraint {} does not compile", self.name)))?;
-        let env = Env { row, params: &[], now_us: 0, settings: &SETTINGS };
-        Ok(scalar.truth(&env)? != Some(false))
+        Ok(scalar.truth(&Env::of_row(row))? != Some(false))
     }
 }
 
@@ -132,15 +125,10 @@ pub fn compile(expr: &Expr, table: &TableDescriptor) -> SqlResult<Scalar> {
 
 /// It depends on when or in which time zone it is computed.
 fn depends(scalar: &Scalar) -> bool {
-    match scalar {
-        Scalar::Now | Scalar::Param(_) => true,
-        Scalar::Literal(_) | Scalar::Column(_) | Scalar::General(_) => false,
-        Scalar::Cast { to, .. } if to.pg_type == PgType::TimestampTz => true,
-        Scalar::Negate(a) | Scalar::Not(a) | Scalar::IsNull(a) | Scalar::Cast { input: a, .. } => depends(a),
-        Scalar::Arithmetic(_, a, b) | Scalar::Compare(_, a, b) | Scalar::And(a, b) | Scalar::Or(a, b) => {
-            depends(a) || depends(b)
-        }
-    }
+    scalar.any(&mut |part| match part {
+        Scalar::Call(function, _) => !function.is_immutable(),
+        other => matches!(other, Scalar::Now | Scalar::Param(_) | Scalar::Input(..)),
+    })
 }
 
 /// The same with IN and NOT BETWEEN in words that the compiler knows.

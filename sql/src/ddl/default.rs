@@ -16,8 +16,8 @@ use sqlparser::{
 
 use super::{Pending, check::has_subquery};
 use crate::{
-    eval::{Compiler, Env, ParamTypes, Refusal, Scalar},
     row_engine::Expression,
+    scalar::{Compiler, Env, ParamTypes, Refusal, Scalar},
     statement::type_names,
 };
 

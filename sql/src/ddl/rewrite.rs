@@ -30,8 +30,8 @@ use crate::{
         BulkWriter, Certainty, Target,
         target::{Change, contains_null},
     },
-    eval::{Env, Scalar},
     gateway::Gateway,
+    scalar::{Env, Scalar},
     session::Backend,
     table_locks::{Ask, TableLocks},
 };

@@ -9,7 +9,7 @@ use catalog::{
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
 
 use crate::{
-    eval::{Compiler, Env, Refusal, Scalar},
+    scalar::{Compiler, Env, Refusal, Scalar},
     session::step::Field,
 };
 
@@ -102,16 +102,14 @@ impl Projection {
 
 /// Marks the columns that an expression reads.
 pub fn mark(scalar: &Scalar, wanted: &mut [bool]) {
-    match scalar {
-        Scalar::Column(at) => wanted[*at] = true,
-        Scalar::General(expression) => expression.columns().for_each(|at| wanted[at] = true),
-        Scalar::Literal(_) | Scalar::Param(_) | Scalar::Now => {}
-        Scalar::Negate(a) | Scalar::Not(a) | Scalar::IsNull(a) | Scalar::Cast { input: a, .. } => mark(a, wanted),
-        Scalar::Arithmetic(_, a, b) | Scalar::Compare(_, a, b) | Scalar::And(a, b) | Scalar::Or(a, b) => {
-            mark(a, wanted);
-            mark(b, wanted);
+    scalar.any(&mut |part| {
+        match part {
+            Scalar::Column(at) => wanted[*at] = true,
+            Scalar::General(expression) => expression.columns().for_each(|at| wanted[at] = true),
+            _ => {}
         }
-    }
+        false
+    });
 }
 
 /// The field of a table's column.

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use catalog::{
     TableDescriptor,
     error::{SqlResult, SqlState},
-    types::{ColumnType, Datum, PgType},
+    types::{Datum, Decimal, PgType, text},
 };
+use pg::CastContext;
 use sqlparser::ast::{BinaryOperator, Expr};
 
-use crate::eval::{Comparison, Compiler, Env, Refusal, Scalar, Typed};
+use crate::scalar::{Compiler, Env, Function, Refusal, Scalar, Typed};
 
 /// Most points one statement asks for; more are read as a table.
 const MAX_POINTS: usize = 1000;
@@ -26,7 +27,11 @@ const MAX_POINTS: usize = 1000;
 #[derive(Clone, Debug)]
 pub struct KeyValue {
     scalar: Scalar,
-    to: ColumnType,
+    /// The column's type.
+    to: PgType,
+    comparison: Comparison,
+    /// For an integer of another width.
+    cast: Option<Box<Function>>,
 }
 
 /// What a key value is in one run.
@@ -38,21 +43,32 @@ pub enum KeyDatum {
 }
 
 impl KeyValue {
-    /// Its value.
+    /// Its value. 0A000 for a bound that is a numeric with more digits than a key holds.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<KeyDatum> {
-        let datum = self.scalar.eval(env)?;
-        if datum.is_null() {
-            return Ok(KeyDatum::Nothing);
-        }
-        if datum.pg_type() == self.to.pg_type {
-            return Ok(KeyDatum::Value(datum));
-        }
-        match crate::eval::cast::cast(datum, self.to.pg_type.plain(), true, env.settings) {
-            Ok(datum) => Ok(KeyDatum::Value(datum)),
-            Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => Ok(KeyDatum::Nothing),
-            Err(error) => Err(error),
-        }
+        Ok(match (self.scalar.eval(env)?, &self.cast) {
+            (Datum::Null, _) => KeyDatum::Nothing,
+            (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.to)) {
+                Err(_) if self.comparison == Comparison::Equal => KeyDatum::Nothing,
+                narrow => KeyDatum::Value(Datum::Numeric(narrow?)),
+            },
+            (Datum::Text(text), _) if self.to == PgType::Bpchar => {
+                KeyDatum::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
+            }
+            (datum, None) => KeyDatum::Value(datum),
+            (datum, Some(cast)) => match cast.call(&[datum], env) {
+                Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => KeyDatum::Nothing,
+                cast => KeyDatum::Value(cast?),
+            },
+        })
     }
+}
+
+/// What a condition says of a key column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Comparison {
+    Equal,
+    Above { inclusive: bool },
+    Below { inclusive: bool },
 }
 
 /// One side of a range over the key column behind the equal ones.
@@ -218,10 +234,9 @@ fn bind(
             for item in list {
                 let probe =
                     Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
-                let Scalar::Compare(_, left, right) = compiler.expr(&probe)?.scalar else {
+                let Some((_, value)) = bound(table, key, &compiler.expr(&probe)?.scalar)? else {
                     return Err(Refusal::Unknown);
                 };
-                let Some((value, _)) = key_value(table, key[at], *left, *right) else { return Err(Refusal::Unknown) };
                 values.push(value);
             }
             if bounds[at].equal.is_some() {
@@ -236,28 +251,25 @@ fn bind(
                 Scalar::And(a, b) => vec![*a, *b],
                 other => vec![other],
             };
-            let found: Option<Vec<_>> = parts.into_iter().map(|part| bound(table, key, part)).collect();
+            let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
             // Two bounds on one side: the second is a filter (and for BETWEEN both are).
-            let taken = |(at, comparison, _): &(usize, Comparison, KeyValue)| {
+            let taken = |(at, value): &(usize, KeyValue)| {
                 let known = &bounds[*at];
-                match comparison {
+                match value.comparison {
                     Comparison::Equal => known.equal.is_some(),
-                    Comparison::Greater | Comparison::GreaterOrEqual => known.low.is_some(),
-                    _ => known.high.is_some(),
+                    Comparison::Above { .. } => known.low.is_some(),
+                    Comparison::Below { .. } => known.high.is_some(),
                 }
             };
             if found.iter().any(taken) {
                 return Ok(false);
             }
-            for (at, comparison, value) in found {
-                let inclusive = matches!(comparison, Comparison::GreaterOrEqual | Comparison::LessOrEqual);
-                match comparison {
+            for (at, value) in found {
+                match value.comparison {
                     Comparison::Equal => bounds[at].equal = Some(vec![value]),
-                    Comparison::Greater | Comparison::GreaterOrEqual => {
-                        bounds[at].low = Some(Bound { value, inclusive });
-                    }
-                    _ => bounds[at].high = Some(Bound { value, inclusive }),
+                    Comparison::Above { inclusive } => bounds[at].low = Some(Bound { value, inclusive }),
+                    Comparison::Below { inclusive } => bounds[at].high = Some(Bound { value, inclusive }),
                 }
             }
             Ok(true)
@@ -271,58 +283,41 @@ fn key_column(key: &[usize], expr: &Typed) -> Option<usize> {
     key.iter().position(|at| *at == column)
 }
 
-/// `key column comparison constant`, either way round.
-fn bound(table: &TableDescriptor, key: &[usize], scalar: Scalar) -> Option<(usize, Comparison, KeyValue)> {
-    let Scalar::Compare(comparison, left, right) = scalar else { return None };
-    if comparison == Comparison::NotEqual {
-        return None;
-    }
-    let at = [&left, &right].into_iter().find_map(|side| match stripped(side) {
-        Scalar::Column(column) => key.iter().position(|at| at == column),
-        _ => None,
-    })?;
-    let widened = [&left, &right].into_iter().any(|side| {
-        matches!(&**side, Scalar::Cast { to, .. } if to.pg_type.is_integer() && matches!(stripped(side), Scalar::Column(_)))
-    });
-    // A value that does not fit the column's type says nothing simple about an inequality.
-    if comparison != Comparison::Equal && widened {
-        return None;
-    }
-    let (value, mirrored) = key_value(table, key[at], *left, *right)?;
-    Some((at, if mirrored { comparison.mirrored() } else { comparison }, value))
-}
-
-/// A column, maybe widened to meet the other side.
-fn stripped(scalar: &Scalar) -> &Scalar {
-    match scalar {
-        Scalar::Cast { input, .. } if matches!(**input, Scalar::Column(_)) => input,
-        other => other,
-    }
-}
-
-/// The constant that the column at `position` is compared with, and whether it stood on the left.
-fn key_value(table: &TableDescriptor, position: usize, left: Scalar, right: Scalar) -> Option<(KeyValue, bool)> {
-    let is_column = |scalar: &Scalar| matches!(stripped(scalar), Scalar::Column(column) if *column == position);
-    let (column, constant, mirrored) = if is_column(&left) {
-        (left, right, false)
-    } else if is_column(&right) {
-        (right, left, true)
-    } else {
-        return None;
+/// `key column comparison constant`, either way round; `None` for another condition.
+/// Refused for an opaque column: only the row engine makes its keys.
+fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, Refusal> {
+    let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
+    let (column, constant) = match operands[..] {
+        [Scalar::Column(column), _] => (column, 1),
+        [_, Scalar::Column(column)] => (column, 0),
+        _ => return Ok(None),
     };
-    if !constant.is_constant() {
-        return None;
+    let Some(at) = key.iter().position(|at| *at == column).filter(|_| operands[constant].is_constant()) else {
+        return Ok(None);
+    };
+    let inclusive = operator.name().ends_with('=');
+    let comparison = match (operator.name(), constant) {
+        ("=", _) => Comparison::Equal,
+        (">" | ">=", 1) | ("<" | "<=", 0) => Comparison::Above { inclusive },
+        ("<" | "<=", 1) | (">" | ">=", 0) => Comparison::Below { inclusive },
+        _ => return Ok(None),
+    };
+    if table.columns[column].column_type.is_opaque() {
+        return Err(Refusal::Unknown);
     }
-    let to = table.columns[position].column_type;
-    if let Scalar::Cast { to: widened, .. } = &column {
-        // Integers of different widths meet in the wider one; anything else changes what is equal.
-        let integers = widened.pg_type.is_integer() && to.pg_type.is_integer();
-        let texts = widened.pg_type.is_text() && to.pg_type.is_text();
-        if !integers && !texts {
-            return None;
+    let (from, to) = (operator.takes[constant].pg_type, table.columns[column].column_type.pg_type);
+    let cast = match (from, to) {
+        _ if from == to => None,
+        (PgType::Text, PgType::Varchar) => None,
+        _ if from.is_integer() && to.is_integer() => {
+            // A value that does not fit the column's type says nothing simple about an inequality.
+            let context = if comparison == Comparison::Equal { CastContext::Assignment } else { CastContext::Implicit };
+            let Some(cast) = Function::cast(from.plain(), to.plain(), context) else { return Ok(None) };
+            Some(Box::new(cast))
         }
-    }
-    Some((KeyValue { scalar: constant, to }, mirrored))
+        _ => return Ok(None),
+    };
+    Ok(Some((at, KeyValue { scalar: operands[constant].clone(), to, comparison, cast })))
 }
 
 fn access(bounds: Vec<ColumnBounds>) -> Result<Access, Refusal> {

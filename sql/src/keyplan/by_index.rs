@@ -17,11 +17,11 @@ use super::{
 };
 use crate::{
     codec::{IndexCodec, KeyForm},
-    eval::Env,
     query::scan::{
         bounds::{Fitted, Spans, prefix_end, range},
         by_index::may_be_gone,
     },
+    scalar::Env,
     work::Work,
 };
 

@@ -16,7 +16,7 @@ use sqlparser::ast::{
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access};
 use crate::{
     dml::{Projection, Target, identity, returning::mark},
-    eval::{Compiler, ParamTypes, Refusal, Scalar},
+    scalar::{Compiler, ParamTypes, Refusal, Scalar, assignment},
     statement::{
         row_lock::{self, RowLockClause},
         sequence::Overriding,
@@ -372,7 +372,7 @@ fn drawn_or_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Re
     match column.sequence {
         Some(sequence) => {
             let drawn = compiler.draw(sequence)?;
-            compiler.assign(drawn, column.column_type, &column.name)
+            assignment(drawn, column.column_type, &column.name)
         }
         None => Ok(default_scalar(table, at)?),
     }

@@ -21,7 +21,7 @@ use catalog::{Sequence, system::oids};
 use crate::{
     codec::IndexCodec,
     dml::{Projection, Target},
-    eval::Scalar,
+    scalar::Scalar,
     statement::row_lock::RowLockClause,
 };
 

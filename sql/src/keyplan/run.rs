@@ -20,8 +20,8 @@ use crate::{
     codec::TableCodec,
     counters::Counter,
     dml::{Pair, Projection, Target, target::Change},
-    eval::{Env, Scalar},
     query::scan::bounds::Spans,
+    scalar::{Env, Scalar},
     statement::row_lock::RowLockClause,
     work::Work,
 };

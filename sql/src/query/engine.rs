@@ -21,7 +21,9 @@ use datafusion::{
     },
     functions_aggregate::{count::count_udaf, sum::sum_udaf},
     logical_expr::{Expr, LogicalPlan},
+    optimizer::Optimizer,
     physical_expr::PhysicalExpr,
+    physical_optimizer::optimizer::PhysicalOptimizer,
     physical_plan::ExecutionPlan,
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner},
     prelude::SessionConfig,
@@ -35,6 +37,22 @@ pub const TARGET_PARTITIONS: usize = 4;
 const MERGE_BYTES: usize = 10 << 20;
 /// Rows of a batch between operators.
 const BATCH_ROWS: usize = 4096;
+
+/// Optimizer rules that find nothing in the binder's plans. Each would walk every plan, the logical ones up to three times.
+const IDLE_RULES: [&str; 9] = [
+    // The binder makes neither set comparisons nor accesses to fields of structs.
+    "rewrite_set_comparison",
+    "extract_leaf_expressions",
+    "push_down_leaf_projections",
+    // Their settings are off.
+    "filter_null_join_keys",
+    "unions_to_filter",
+    "HashJoinBuffering",
+    "FilterPushdown(Post)",
+    // A region scan has no exact statistics, and takes no order from above.
+    "aggregate_statistics",
+    "PushdownSort",
+];
 
 /// What all queries of a process may hold together.
 #[derive(Clone, Debug)]
@@ -91,6 +109,9 @@ impl Engine {
         // What a sort holds it sorts as one batch: to merge many it would need the same memory once more, which it does not have.
         options.execution.sort_in_place_threshold_bytes = limits.memory_bytes;
         let config = SessionConfig::from(options);
+        let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
+        physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
         let state = SessionStateBuilder::new()
             .with_config(config)
@@ -98,6 +119,8 @@ impl Engine {
             // The optimizer asks for these two by name.
             .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
+            .with_optimizer_rules(logical)
+            .with_physical_optimizer_rules(physical)
             .build();
         let series = SessionStateDefaults::default_table_functions()
             .into_iter()
@@ -187,4 +210,17 @@ fn state_with(slot: &Slot) -> SessionState {
 /// What a running plan has: settings, memory, no registries. Functions that wait find their run's slot here.
 pub fn task_context(slot: &Slot) -> Arc<TaskContext> {
     Arc::new(task(state_with(slot).config().clone(), &ENGINE.runtime))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_idle_rule_is_one_of_datafusions() {
+        let (logical, physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        let names =
+            Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
+        assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");
+    }
 }

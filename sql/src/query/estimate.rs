@@ -5,7 +5,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use arrow::{
-    array::{AsArray, RecordBatch},
+    array::{AsArray, RecordBatch, RecordBatchOptions},
     compute::filter_record_batch,
 };
 use catalog::TableDescriptor;
@@ -21,7 +21,7 @@ use datafusion::{
 use super::{
     engine,
     run::Slot,
-    scan::{RegionTable, rows::RowShape},
+    scan::{RegionTable, rows::RowShape, schema_of},
 };
 use crate::statistics::TableStatistics;
 
@@ -52,9 +52,8 @@ pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: 
             .iter()
             .any(|condition| condition.column_refs().iter().any(|column| column.name == table.columns[*at].name))
     };
-    let mut builder = Arc::new(RowShape::new(table, (0..table.columns.len()).filter(is_read).collect())).builder();
-    let decoded = statistics.sample.rows().try_for_each(|(key, value)| builder.push_lent(key, value));
-    let Some(mut passed) = decoded.and_then(|()| builder.finish()).ok().filter(|sample| sample.num_rows() > 0) else {
+    let read = Vec::from_iter((0..table.columns.len()).filter(is_read));
+    let Some(mut passed) = sample(table, statistics, &read).filter(|sample| sample.num_rows() > 0) else {
         return 1.0;
     };
     let (drawn, mut guessed, mut rarest) = (passed.num_rows() as f64, 1.0, 1.0_f64);
@@ -66,6 +65,24 @@ pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: 
         }
     }
     guessed * if passed.num_rows() > 0 { passed.num_rows() as f64 / drawn } else { rarest.min(0.5 / drawn) }
+}
+
+/// The columns of the sample at these positions. Each column is decoded once. `None` for a sample that does not decode.
+fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[usize]) -> Option<RecordBatch> {
+    let column = |at: &usize| {
+        let key = (table.columns[*at].id, table.columns[*at].column_type);
+        if let Some(known) = statistics.decoded.lock().get(&key) {
+            return Some(Arc::clone(known));
+        }
+        let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
+        statistics.sample.rows().try_for_each(|(key, value)| builder.push_lent(key, value)).ok()?;
+        let values = Arc::clone(builder.finish().ok()?.column(0));
+        statistics.decoded.lock().insert(key, Arc::clone(&values));
+        Some(values)
+    };
+    let columns = positions.iter().map(column).collect::<Option<_>>()?;
+    let options = RecordBatchOptions::new().with_row_count(Some(statistics.sample.rows().count()));
+    RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
 }
 
 /// `None` for a condition that has effects, needs an outer query, or fails. The user must not see errors about sampled rows.

@@ -37,8 +37,8 @@ use super::{
 };
 use crate::{
     codec::{KeyForm, key},
-    eval::Env,
     keyplan::{self, KeyPlan},
+    scalar::Env,
 };
 
 /// Parameters in plans: functions without arguments.

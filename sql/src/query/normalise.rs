@@ -6,17 +6,14 @@
 //! ```
 //!
 //! [`shape`] is a lexer, not a parser: on the hot way (pgbench in simple mode, drivers that paste values) a
-//! statement costs one pass over its bytes before its plan is found. Which literals may really differ between
-//! two uses of a plan is decided once, when the plan is made (see `bind::literals`): LIMIT, ORDER BY 1,
-//! INTERVAL '1 day', a function's format string and the select list stay fixed and belong to the plan's key
-//! ([`Slot::Fixed`]).
+//! statement costs one pass over its bytes before its plan is found. Only key plans are shared.
 //!
 //! Not here: what a literal's type is. PostgreSQL decides that by its look alone for numbers
 //! ([`Literal::literal_type`]) and by the place it stands in for strings.
 
 use std::borrow::Cow;
 
-use catalog::types::{Decimal, PgType};
+use catalog::types::PgType;
 
 /// Statements with more literals are planned afresh each time: such a statement is a bulk load written as one
 /// INSERT, and its text would only fill the cache.
@@ -134,32 +131,6 @@ pub fn with_parameters(sql: &str) -> String {
         copied = literal.end;
     }
     text + &sql[copied..]
-}
-
-/// How a plan depends on one literal.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Slot {
-    /// Any value of this type, with so many digits behind the point.
-    Any(PgType, u8),
-    /// This value only.
-    Fixed(String),
-}
-
-impl Slot {
-    /// For a literal whose value may differ.
-    pub fn any(literal: &Literal, sql: &str) -> Self {
-        let pg_type = literal.literal_type(sql);
-        let scale = match pg_type {
-            PgType::Numeric => Decimal::parse(&sql[literal.start..literal.end]).map_or(0, |value| value.scale()),
-            _ => 0,
-        };
-        Slot::Any(pg_type, scale)
-    }
-
-    /// For a literal the plan was made for.
-    pub fn fixed(literal: &Literal, sql: &str) -> Self {
-        Slot::Fixed(sql[literal.start..literal.end].to_owned())
-    }
 }
 
 struct Token {
@@ -384,13 +355,5 @@ mod tests {
         assert_eq!(integer_type("2147483647"), PgType::Int4);
         assert_eq!(integer_type("2147483648"), PgType::Int8);
         assert_eq!(integer_type("9223372036854775808"), PgType::Numeric);
-    }
-
-    #[test]
-    fn slots_hold_fixed_values_and_types_of_lifted_ones() {
-        let sql = "select v from t where k = 7.50 limit 3";
-        let shape = shape(sql).expect("a shape");
-        assert_eq!(Slot::any(&shape.literals[0], sql), Slot::Any(PgType::Numeric, 2));
-        assert_eq!(Slot::fixed(&shape.literals[1], sql), Slot::Fixed("3".into()));
     }
 }

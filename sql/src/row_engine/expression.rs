@@ -11,7 +11,7 @@ use catalog::{
 };
 use pg::{Names, NewColumn, NoHost, Statement};
 
-use crate::{eval::Env, memory};
+use crate::{memory, scalar::Env};
 
 /// The table that a DEFAULT is inserted into to be computed.
 const ONE_COLUMN: &str = "d";

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use catalog::{
     Table,
-    types::{ColumnType, Datum, FormatSettings, PgType, values},
+    types::{ColumnType, Datum, PgType, text, values},
 };
 use pg::{
     SortColumn, Value,
@@ -21,8 +21,8 @@ use proto::KeyRange;
 
 use crate::{
     codec::{IndexCodec, KeyForm},
-    eval::cast::cast,
     query::scan::bounds::prefix_end,
+    scalar::{Env, Function},
 };
 
 /// Most combinations of values by which rows are looked for.
@@ -72,13 +72,20 @@ pub(super) fn typed<'a>(oid: u32, values: impl Iterator<Item = &'a Value>) -> Op
 
 /// Values as a key column of this type holds them. `None` if one does not fit.
 pub(super) fn as_keys(values: &[(PgType, Datum)], to: ColumnType) -> Option<Vec<Datum>> {
+    let env = Env::of_row(&[]);
     let held = |(own, value): &(PgType, Datum)| match value {
         // Only `character(n)` is stored without its trailing blanks.
         Datum::Text(text) if to.pg_type == PgType::Bpchar => {
             to.max_characters().map(|_| Datum::text(text.as_str().trim_end_matches(' ')))
         }
         _ if *own == to.pg_type => Some(value.clone()),
-        _ => cast(value.clone(), to.pg_type.plain(), true, &FormatSettings::default()).ok(),
+        // One of the two types is a domain over the other.
+        Datum::Other(_) if to.is_opaque() => Some(value.clone()),
+        Datum::Text(text) => text::parse_plain(text, to.pg_type, env.settings).ok(),
+        _ => {
+            let cast = Function::cast(value.pg_type().plain(), to.pg_type.plain(), pg::CastContext::Explicit);
+            cast.filter(|_| !matches!(value, Datum::Other(_)))?.call(std::slice::from_ref(value), &env).ok()
+        }
     };
     values.iter().map(held).collect()
 }

@@ -35,8 +35,8 @@ use crate::{
         rewrite::LateLock, role, sequence, stored_type::AlterStoredType, truncate,
     },
     dml::Isolation,
-    eval::{Compiler, ParamTypes, Refusal},
     notify::Change,
+    scalar::{Compiler, ParamTypes},
     statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
 };
 
@@ -392,13 +392,11 @@ impl Session {
         let mut compiler = Compiler::new(ParamTypes::default());
         let mut params = Vec::with_capacity(parameters.len());
         let now_us = self.gateway.config().clock.wall_us() as i64;
-        let env = crate::eval::Env { row: &[], params: &[], now_us, settings: &self.settings.format };
+        let env = crate::scalar::Env { row: &[], params: &[], now_us, settings: &self.settings.format };
         for (argument, pg_type) in parameters.iter().zip(types) {
+            let scalar = compiler.assigned(argument, pg_type.plain(), "parameter");
             let scalar =
-                compiler.assigned(argument, pg_type.plain(), "parameter").map_err(|refusal| match refusal {
-                    Refusal::Error(error) => error,
-                    Refusal::Unknown => SqlError::unsupported(format!("the EXECUTE argument {argument}")),
-                })?;
+                scalar.map_err(|refusal| refusal.into_error(format_args!("the EXECUTE argument {argument}")))?;
             params.push(scalar.eval(&env)?);
         }
         Ok((prepared, params))

@@ -37,7 +37,7 @@ use crate::{
     copy::{Input, RowWriter, columns_of},
     counters::Counter,
     dml::{BulkWriter, Certainty, Integrity, Target, foreign::Later},
-    eval::cast,
+    scalar::{Env, Scalar},
     statement::{Command, CopyStatement, check_no_parameters, parse_one},
 };
 
@@ -71,7 +71,7 @@ pub(super) struct CopyIn {
     sink: Sink,
     staged: Option<Staged>,
     /// Columns that sequences fill.
-    drawn: Vec<(usize, Sequence)>,
+    drawn: Vec<(usize, Sequence, Scalar)>,
     /// Rows that were read and not given to the sink.
     rows: Vec<Vec<Datum>>,
     /// Bytes of data since rows were given to it.
@@ -343,11 +343,11 @@ impl Session {
         if !named.is_empty() {
             input.names = Some((catalog::names::of(&named, &snapshot)?, self.facts()));
         }
-        let sequence = |at: &usize| {
+        let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
             snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
-            Ok((*at, Sequence::clone(sequence)))
+            Ok((*at, Sequence::clone(sequence), stored.clone()))
         };
         let drawn = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
         let later = Later::of(matches!(sink, Sink::Bulk(_)));
@@ -463,11 +463,10 @@ impl Session {
                 row[at] = Datum::Int8(self.gateway.row_ids().next().await?);
             }
         }
-        for (at, sequence) in &copy.drawn {
-            let column_type = copy.target.table.columns[*at].column_type;
+        for (at, sequence, stored) in &copy.drawn {
             let values = self.backend.sequences.next(sequence, rows.len()).await?;
             for (row, value) in rows.iter_mut().zip(values) {
-                row[*at] = cast::cast(Datum::Int8(value), column_type, false, &self.settings.format)?;
+                row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
         match &mut copy.sink {

@@ -16,13 +16,13 @@ use super::{
     step::RowShape,
 };
 use crate::{
-    eval::Env,
     keyplan::run::Rows,
     query::{
         explain,
         profile::{self, Line, Profile},
     },
     row_engine,
+    scalar::Env,
     statement::{Command, ExplainStatement, InnerStatement, check_no_parameters},
 };
 

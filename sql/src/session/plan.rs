@@ -12,7 +12,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     snapshot::{Actor, Searched},
     table_locks::Mode,
-    types::{ColumnType, Datum, FormatSettings, PgType, Text, text},
+    types::{ColumnType, Datum, PgType, Text, text},
 };
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -21,10 +21,10 @@ use sqlparser::ast::{self, Statement};
 
 use super::{own::OwnStatement, settings, step::Field};
 use crate::{
-    eval::Refusal,
     keyplan::{KeyPlan, ModifyPlan, compile},
     query::{self, normalise},
     row_engine::{RowChange, RowPlan},
+    scalar::{Env, Refusal},
     statement::{
         Command, CopyStatement, CreateAs, DeclareStatement, ExplainStatement, Moment, PrepareStatement,
         SequenceStatement, locate::locate, parse_one,
@@ -317,6 +317,19 @@ struct Key {
     searched: Searched,
 }
 
+impl Key {
+    /// The key of a statement, and its literals. `None` for a statement whose plan is not kept.
+    fn of(sql: &str, catalog: &CatalogSnapshot) -> Option<(Key, Vec<normalise::Literal>)> {
+        if catalog.private || !may_have_key_plan(sql) {
+            return None;
+        }
+        let shape = normalise::shape(sql)?;
+        let types = shape.literals.iter().map(|literal| literal.literal_type(sql)).collect();
+        let (version, searched) = (catalog.version, catalog.searched().clone());
+        Some((Key { shape: shape.text, types, version, searched }, shape.literals))
+    }
+}
+
 /// Plans statements, and keeps the plans of a gateway.
 pub struct StatementPlanner {
     /// `None`: a statement of this shape has no key plan.
@@ -339,36 +352,29 @@ impl StatementPlanner {
         self.compiled.load(std::sync::atomic::Ordering::Relaxed) + query::planner_runs()
     }
 
-    /// A statement of the simple protocol whose shape has a key plan: without parsing it, after the first time.
-    pub fn simple(&self, sql: &str, catalog: &CatalogSnapshot) -> SqlResult<Option<Ready>> {
-        if catalog.private || !may_have_key_plan(sql) {
-            return Ok(None);
-        }
-        let Some(shape) = normalise::shape(sql) else { return Ok(None) };
-        let types: Vec<PgType> = shape.literals.iter().map(|literal| literal.literal_type(sql)).collect();
-        let searched = catalog.searched().clone();
-        let key = Key { shape: shape.text, types, version: catalog.version, searched };
-        let known = self.keys.lock().get(&key).cloned();
-        let plan = match known {
-            Some(known) => known,
-            None => {
-                let plan = self.compile_shape(sql, &shape.literals, &key.types, catalog)?.map(Arc::new);
-                self.keys.lock().put(key, plan.clone());
-                plan
-            }
-        };
-        let Some(plan) = plan else { return Ok(None) };
-        let mut params = Vec::with_capacity(shape.literals.len());
-        for (literal, pg_type) in shape.literals.iter().zip(&plan.param_types) {
-            let value = literal.value(sql);
-            let value = text::parse_plain(&Text::from(&*value), *pg_type, &FormatSettings::default());
-            // What is wrong with it is said of the statement as it was written.
-            let Ok(value) = value else { return Ok(None) };
-            params.push(value);
-        }
+    /// A statement of the simple protocol whose shape has a key plan, without parsing it. `None` before [`Self::learn`] has seen the shape.
+    pub fn simple(&self, sql: &str, catalog: &CatalogSnapshot) -> Option<Ready> {
+        let (key, literals) = Key::of(sql, catalog)?;
+        let plan = self.keys.lock().get(&key).cloned()??;
         // Parameters whose text depends on the session's time zone are parsed where it is known.
-        let zoned = plan.param_types.contains(&PgType::TimestampTz);
-        Ok((!zoned && params.len() == shape.literals.len()).then_some(Ready { plan, params }))
+        if plan.param_types.contains(&PgType::TimestampTz) {
+            return None;
+        }
+        // What is wrong with a literal is said of the statement as it was written.
+        let value = |(literal, pg_type): (&normalise::Literal, &PgType)| {
+            text::parse_plain(&Text::from(&*literal.value(sql)), *pg_type, Env::of_row(&[]).settings).ok()
+        };
+        let params = literals.iter().zip(&plan.param_types).map(value).collect::<Option<_>>()?;
+        Some(Ready { plan, params })
+    }
+
+    /// Keeps a plan for the shape of a statement that has had a key plan. Other statements are thus parsed once, and displace no plan.
+    pub fn learn(&self, sql: &str, catalog: &CatalogSnapshot) {
+        let Some((key, literals)) = Key::of(sql, catalog) else { return };
+        if !self.keys.lock().contains(&key) {
+            let plan = self.compile_shape(sql, &literals, &key.types, catalog).map(Arc::new);
+            self.keys.lock().put(key, plan);
+        }
     }
 
     fn compile_shape(
@@ -377,7 +383,7 @@ impl StatementPlanner {
         literals: &[normalise::Literal],
         types: &[PgType],
         catalog: &CatalogSnapshot,
-    ) -> SqlResult<Option<StatementPlan>> {
+    ) -> Option<StatementPlan> {
         let mut text = String::with_capacity(sql.len() + literals.len());
         let mut copied = 0;
         for (at, literal) in literals.iter().enumerate() {
@@ -387,9 +393,9 @@ impl StatementPlanner {
         }
         text.push_str(&sql[copied..]);
         // With parameters in places that want literals it may not even parse: then it has no key plan.
-        let Ok(Command::Sql(statement)) = parse_one(&text) else { return Ok(None) };
+        let Ok(Command::Sql(statement)) = parse_one(&text) else { return None };
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        Ok(match compile::compile(&statement, catalog, types) {
+        match compile::compile(&statement, catalog, types) {
             Ok(compiled) if compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 Some(plan).filter(|plan| {
@@ -398,7 +404,7 @@ impl StatementPlanner {
             }
             // Errors are reported with the statement as it was written.
             _ => None,
-        })
+        }
     }
 
     /// Plans a parsed statement.

@@ -15,8 +15,8 @@ use sqlparser::ast::{ObjectName, Statement};
 use super::{Session, portal::Running, run::guarded};
 use crate::{
     ddl::{borders, create_table},
-    eval::Env,
     gateway::GatewayConfig,
+    scalar::Env,
     statement::borders::{SplitStatement, Target},
 };
 

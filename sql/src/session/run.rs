@@ -313,7 +313,8 @@ impl Session {
         let planner = self.gateway.planner();
         if prepared.unparsed {
             // Found by its shape, its literals as parameters.
-            if let Some(ready) = planner.simple(&prepared.sql, snapshot)? {
+            planner.learn(&prepared.sql, snapshot);
+            if let Some(ready) = planner.simple(&prepared.sql, snapshot) {
                 portal.plan = ready.plan;
                 portal.params = ready.params;
                 return Ok(());
@@ -352,7 +353,7 @@ impl Session {
         }
         let now_us = self.open(false)?.now_us;
         let shape = self.shape(plan);
-        let env = crate::eval::Env { row: &[], params, now_us, settings: &shape.settings };
+        let env = crate::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
         let mut rows = keyrun::Rows::default();
         for key in &keys {

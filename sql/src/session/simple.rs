@@ -8,7 +8,7 @@ use super::{
     Active, Session, Step,
     batch::Batch,
     own::{self, Read},
-    plan::StatementPlan,
+    plan::{PlanKind, StatementPlan},
     portal::{Portal, Prepared, Progress},
     transaction::State,
 };
@@ -50,6 +50,11 @@ impl Queue {
     pub(super) fn running_portal(&mut self) -> Option<&mut Portal> {
         self.running.as_mut()
     }
+}
+
+/// A statement without the semicolons and blanks at its end.
+fn without_end(sql: &str) -> &str {
+    sql.trim_end_matches(|letter: char| letter == ';' || letter.is_ascii_whitespace())
 }
 
 /// Completes when the other tasks that are ready have been polled.
@@ -95,12 +100,12 @@ impl Session {
         if matches!(self.transaction.state, State::Failed { .. }) {
             return Ok(None);
         }
-        let trimmed = sql.trim_end().trim_end_matches(';');
+        let trimmed = without_end(sql);
         if trimmed.contains(';') {
             return Ok(None);
         }
         let snapshot = self.snapshot();
-        let Ok(Some(ready)) = self.gateway.planner().simple(trimmed, &snapshot) else { return Ok(None) };
+        let Some(ready) = self.gateway.planner().simple(trimmed, &snapshot) else { return Ok(None) };
         Ok(Some(self.portal(trimmed, ready.plan, ready.params)?))
     }
 
@@ -203,6 +208,9 @@ impl Session {
                 return Err(error.shifted(before));
             }
         };
+        if queue.single && matches!(prepared.plan.kind, PlanKind::Key(_)) {
+            self.gateway.planner().learn(without_end(&prepared.sql), &self.snapshot());
+        }
         let formats = self.simple_formats(&prepared.command);
         queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)

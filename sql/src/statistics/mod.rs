@@ -13,17 +13,19 @@
 mod sample;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     num::NonZeroUsize,
     sync::Arc,
     time::Duration,
 };
 
+use arrow::array::ArrayRef;
 use catalog::{
     LeasedCatalog, Table,
     error::SqlResult,
     record,
     store::{self, SAMPLES, SUMMARIES, statistics_key},
+    types::ColumnType,
 };
 use kv::{Client, Instant, Run, ScanOptions};
 use lru::LruCache;
@@ -43,7 +45,7 @@ pub(crate) const LEAST_ROWS: u64 = 1000;
 
 /// A gateway sees the analyses of other gateways after this time at most.
 const CACHED_FOR: Duration = Duration::from_secs(10);
-/// Tables whose samples a gateway keeps: 64 MiB at most.
+/// Tables whose samples a gateway keeps: 64 MiB at most, and their decoded columns.
 const CACHED_TABLES: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 /// Statements of functions that a gateway remembers as large. Each statement of a function is compared with all of them.
 const LARGE_STATEMENTS: usize = 64;
@@ -61,6 +63,14 @@ pub struct TableStatistics {
     pub summary: Summary,
     /// Stored rows, each drawn with the same chance.
     pub sample: Run,
+    /// The columns of the sample that a planner has decoded, by their ids and types.
+    pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
+}
+
+impl TableStatistics {
+    fn new(summary: Summary, sample: Run) -> Self {
+        TableStatistics { summary, sample, decoded: Mutex::default() }
+    }
 }
 
 /// The statistics of a statement's tables, by storage id.
@@ -88,10 +98,7 @@ pub(crate) async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<T
         .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
         .await?;
     let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
-    Ok(Some(TableStatistics {
-        summary: record::record_of(summary)?,
-        sample: Run::parse(sample.clone()).map_err(store::corrupt)?,
-    }))
+    Ok(Some(TableStatistics::new(record::record_of(summary)?, Run::parse(sample.clone()).map_err(store::corrupt)?)))
 }
 
 /// The summaries of all analysed tables, by storage id.
@@ -177,10 +184,10 @@ impl Statistics {
         match store::commit(&txn).await {
             // After a conflict, another analysis has just stored its result.
             Err(error) if !error.is_retryable() => return Err(error.into()),
-            _ => self
-                .cached
-                .lock()
-                .put(table.storage_id, (self.config.clock.now(), Some(Arc::new(TableStatistics { summary, sample })))),
+            _ => self.cached.lock().put(
+                table.storage_id,
+                (self.config.clock.now(), Some(Arc::new(TableStatistics::new(summary, sample)))),
+            ),
         };
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A statement goes one of two ways: by a key plan, whose expressions `sql::eval` computes, or through DataFusion. The same
+//! A statement goes one of two ways: by a key plan, whose expressions `sql::scalar` compiles, or through the row engine. The same
 //! expression over the same row must give the same type, and the same text or the same SQLSTATE, on both.
 //!
 //! `WHERE k = 1` is a key plan, `WHERE k + 0 = 1` is none; EXPLAIN says so. An expression that no key plan takes goes the
@@ -162,7 +162,7 @@ fn expression() -> impl Strategy<Value = String> {
 async fn difference(session: &mut Session, expr: &str, row: usize) -> Option<String> {
     let by_key = ask(session, &format!("SELECT {expr} FROM one WHERE k = {row}")).await;
     let general = ask(session, &format!("SELECT {expr} FROM one WHERE k + 0 = {row}")).await;
-    (by_key != general).then(|| format!("{expr} in row {row}: by key {by_key:?}, through DataFusion {general:?}"))
+    (by_key != general).then(|| format!("{expr} in row {row}: by key {by_key:?}, by the row engine {general:?}"))
 }
 
 async fn start() -> (Arc<Gateway>, Session) {

@@ -110,6 +110,8 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
         (_, Answer::Refused(_, message)) if message.starts_with(FOUND_EARLY) => None,
         (Answer::Refused(their_state, _), Answer::Refused(our_state, message)) => match our_state.as_str() {
             state if state == their_state => None,
+            // PostgreSQL calls some mistakes of the user internal errors. FlareDB has XX000 only for its own defects.
+            "22023" if their_state == "XX000" => None,
             "XX000" => Some(Class::Broken(format!("{our_state} {}", outline(message)))),
             "0A000" => Some(Class::Missing(outline(message))),
             _ => Some(Class::State(their_state.clone(), our_state.clone())),
@@ -240,6 +242,8 @@ mod tests {
         assert_eq!(class(rows(&["1"]), error("42804")), Some(Class::Broken("42804 no … for  rows".into())));
         assert_eq!(class(error("22012"), rows(&["1"])), Some(Class::Taken("22012 no … for  rows".into())));
         assert_eq!(class(error("22012"), error("22012")), None);
+        assert_eq!(class(error("XX000"), error("22023")), None);
+        assert_eq!(class(error("22023"), error("XX000")), Some(Class::Broken("XX000 no … for  rows".into())));
     }
 
     #[test]

@@ -20,6 +20,8 @@
 //! Each statement runs three times: with its first literals, at once with others, and with the first again. The later runs find the plan
 //! of the first one. A comment that changes from case to case keeps every case from the plans of those before it.
 //!
+//! Where the answers differ, PostgreSQL is asked again with other plans. An answer that one of them gives is no difference; the summary names the case.
+//!
 //! What it does not do: statements that change the schema, sessions beside each other (`tests/schedules`), faults (`tests/sim`).
 
 mod answer;

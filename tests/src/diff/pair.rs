@@ -13,6 +13,16 @@ use super::{
     wire::Encoder,
 };
 
+/// Settings that make PostgreSQL plan otherwise. No setting may change an answer that SQL defines.
+const OTHER_PLANS: [&[(&str, &str)]; 6] = [
+    &[("enable_hashagg", "off")],
+    &[("enable_sort", "off")],
+    &[("enable_nestloop", "off")],
+    &[("enable_hashjoin", "off"), ("enable_mergejoin", "off")],
+    &[("enable_indexscan", "off"), ("enable_bitmapscan", "off")],
+    &[("join_collapse_limit", "1"), ("from_collapse_limit", "1")],
+];
+
 /// PostgreSQL and FlareDB.
 pub struct Pair {
     /// Which is right.
@@ -23,6 +33,8 @@ pub struct Pair {
     pub encoder: Encoder,
     /// Cases run so far.
     pub cases: u64,
+    /// PostgreSQL stands in FlareDB's place. Then an answer that depends on the plan is what the run looks for.
+    pub is_control: bool,
 }
 
 /// What both have answered.
@@ -55,6 +67,21 @@ impl Pair {
         let judgement = self.compare(lines).await;
         // As they are shown: without the comment.
         Judgement { lines: case.lines(schema, ""), ..judgement }
+    }
+
+    /// Whether PostgreSQL gives FlareDB's answers with another plan. SQL then leaves the answer open, as in the choice among equal intervals.
+    pub async fn depends_on_plan(&mut self, case: &Case, schema: &Schema, flaredb: &[Answer]) -> Result<bool> {
+        for plan in OTHER_PLANS {
+            let settings: String = plan.iter().map(|(name, value)| format!("SET {name} = {value}; ")).collect();
+            self.postgres.execute(&settings).await?;
+            let lines = self.lines(case, schema);
+            let postgres = self.postgres.run(&lines, &self.encoder).await;
+            self.postgres.execute("RESET ALL").await?;
+            if compare(&lines, &postgres, flaredb).is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Runs lines on both.

@@ -11,6 +11,8 @@ pub struct Report {
     pub statements: u64,
     /// Those that PostgreSQL has refused.
     pub refused: u64,
+    /// The cases that PostgreSQL answers like FlareDB only with another plan.
+    pub open: Vec<Origin>,
     found: BTreeMap<(Class, String), Entry>,
 }
 
@@ -64,6 +66,10 @@ impl Report {
     /// Counts by class, then by kind.
     pub fn summary(&self) -> String {
         let mut text = format!("{} statements, {} refused by PostgreSQL\n", self.statements, self.refused);
+        for Origin { seed, position } in &self.open {
+            writeln!(text, "PostgreSQL agrees with another plan: --seed {seed} --position {position}")
+                .expect("a String takes everything");
+        }
         let mut classes: BTreeMap<&Class, (u64, u64)> = BTreeMap::new();
         for ((class, _), entry) in &self.found {
             let sums = classes.entry(class).or_default();

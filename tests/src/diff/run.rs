@@ -96,12 +96,16 @@ impl<'a> Work<'a> {
 
     async fn examine(&self, pair: &mut Pair, schema: &Schema, case: Case, origin: Origin) -> Result<()> {
         let judgement = pair.judge(&case, schema).await;
+        let is_open = judgement.class.is_some()
+            && !pair.is_control
+            && pair.depends_on_plan(&case, schema, &judgement.flaredb).await?;
         {
             let refused = judgement.postgres.iter().filter(|answer| matches!(answer, Answer::Refused(..))).count();
             let mut report = self.report.lock();
             report.statements += case.runs.len() as u64;
             report.refused += refused as u64;
-            let Some(class) = &judgement.class else { return Ok(()) };
+            report.open.extend(is_open.then_some(origin));
+            let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let known = class.has_message() && report.kinds(class) > 0;
             // Of one class there are only so many kinds that somebody reads.
             if known || report.kinds(class) >= MAX_KINDS {

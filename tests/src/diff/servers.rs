@@ -73,7 +73,7 @@ impl Servers {
         let encoder = Encoder::connect(&connection).await?;
         let flaredb = Engine::connect(format!("{second} options='{LIMIT} {options}'")).await?;
         let postgres = Engine::connect(format!("{connection} options='{LIMIT}'")).await?;
-        let mut pair = Pair { postgres, flaredb, encoder, cases: 0 };
+        let mut pair = Pair { postgres, flaredb, encoder, cases: 0, is_control: matches!(subject, Subject::Control) };
         pair.execute(OWN_TYPES).await?;
         Ok(pair)
     }

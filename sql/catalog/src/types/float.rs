@@ -1,4 +1,4 @@
-//! PostgreSQL's floats: order, text in and out.
+//! PostgreSQL's floats: order and input. Their output is [`pg::floats`].
 
 use std::cmp::Ordering;
 
@@ -80,74 +80,13 @@ fn out_of_range(name: &str, word: &str) -> SqlError {
     )
 }
 
-/// `float8out` with `extra_float_digits` ≥ 1 (shortest), otherwise with 15 digits.
-pub fn format_f64(value: f64, shortest: bool, out: &mut String) {
-    if !non_finite(value, out) {
-        layout(if shortest { format!("{value:e}") } else { format!("{value:.14e}") }, 15, shortest, out);
-    }
-}
-
-/// `float4out` with `extra_float_digits` ≥ 1 (shortest), otherwise with 6 digits.
-pub fn format_f32(value: f32, shortest: bool, out: &mut String) {
-    if !non_finite(f64::from(value), out) {
-        layout(if shortest { format!("{value:e}") } else { format!("{value:.5e}") }, 6, shortest, out);
-    }
-}
-
-fn non_finite(value: f64, out: &mut String) -> bool {
-    if value.is_nan() {
-        out.push_str("NaN");
-    } else if value.is_infinite() {
-        out.push_str(if value > 0.0 { "Infinity" } else { "-Infinity" });
-    } else {
-        return false;
-    }
-    true
-}
-
-/// Lays Rust's `d.ddde±x` out as C's `%g` and PostgreSQL's Ryu printer do: plain digits while the exponent is
-/// from −4 to `digits` − 1 (15 or 6 of them), otherwise `1e+20`.
-fn layout(scientific: String, digits: i32, shortest: bool, out: &mut String) {
-    let (mantissa, exponent) = scientific.split_once('e').expect("{:e} writes an e");
-    let exponent: i32 = exponent.parse().expect("{:e} writes an integer after the e");
-    let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
-    let mut all: String = mantissa.chars().filter(|c| *c != '.').collect();
-    if !shortest {
-        all.truncate(all.trim_end_matches('0').len().max(1));
-    }
-    out.push_str(sign);
-    if exponent < -4 || exponent >= digits {
-        out.push_str(&all[..1]);
-        if all.len() > 1 {
-            out.push('.');
-            out.push_str(&all[1..]);
-        }
-        let sign = if exponent < 0 { '-' } else { '+' };
-        out.push_str(&format!("e{sign}{:02}", exponent.abs()));
-    } else if exponent < 0 {
-        out.push_str("0.");
-        out.extend(std::iter::repeat_n('0', (-exponent - 1) as usize));
-        out.push_str(&all);
-    } else {
-        let whole = exponent as usize + 1;
-        if all.len() <= whole {
-            out.push_str(&all);
-            out.extend(std::iter::repeat_n('0', whole - all.len()));
-        } else {
-            out.push_str(&all[..whole]);
-            out.push('.');
-            out.push_str(&all[whole..]);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn shown(value: f64) -> String {
         let mut out = String::new();
-        format_f64(value, true, &mut out);
+        pg::floats::show_f64(value, true, &mut out);
         out
     }
 
@@ -167,10 +106,10 @@ mod tests {
             assert_eq!(shown(value), text);
         }
         let mut out = String::new();
-        format_f32(1e6, true, &mut out);
+        pg::floats::show_f32(1e6, true, &mut out);
         assert_eq!(out, "1e+06");
         out.clear();
-        format_f64(0.1 + 0.2, false, &mut out);
+        pg::floats::show_f64(0.1 + 0.2, false, &mut out);
         assert_eq!(out, "0.3");
         assert!(parse_f64("1e400").is_err() && parse_f64("infinit").is_err() && parse_f64("").is_err());
         assert_eq!(parse_f64(" -inf ").unwrap(), f64::NEG_INFINITY);

@@ -11,7 +11,7 @@
 //!
 //! Types without a representation here are [`opaque`]: the crate `pg` knows their values.
 //!
-//! Not here: casts between types that SQL expressions ask for (see `keyplan` and `query`), collations
+//! Not here: casts between types that SQL expressions ask for (see `pg::Builtin`), collations
 //! (everything compares by bytes, as PostgreSQL's "C"), composite types (0A000).
 
 pub mod arrow;
@@ -470,6 +470,11 @@ impl ColumnType {
             return opaque::fit(datum, *self);
         }
         match datum {
+            // A numeric with more digits than a decimal holds, before it is rounded.
+            Datum::Other(_) if self.precision_scale().is_some() => match opaque::fit(datum, *self)? {
+                Datum::Other(rounded) => binary::receive(&rounded, *self),
+                other => Ok(other),
+            },
             Datum::Text(text) => match (self.pg_type, self.max_characters()) {
                 (PgType::Varchar | PgType::Bpchar, Some(n)) => {
                     text::fit_characters(text, n as usize, self).map(Datum::Text)

@@ -1,4 +1,4 @@
-//! NUMERIC: 128 bits of digits and a scale, PostgreSQL's rounding, rules of result scales and text.
+//! NUMERIC: 128 bits of digits and a scale, as keys, rows and Arrow columns hold them. The crate `pg` computes with them.
 //!
 //! PostgreSQL goes up to 131,072 digits; this holds 38, what Arrow's `Decimal128` computes with, so that a
 //! value is the same on every path. What needs more is 0A000, never a silently rounded result, and so are the
@@ -10,8 +10,6 @@ use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Digits a value can have.
 pub const MAX_PRECISION: u8 = 38;
-/// Digits after the point a quotient gets at least, as PostgreSQL's NUMERIC_MIN_SIG_DIGITS.
-const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 
 /// `mantissa × 10^−scale`; the scale is also how many digits are shown.
 #[derive(Clone, Copy, Debug)]
@@ -108,128 +106,8 @@ impl Decimal {
         let value = self.rescale(scale).map_err(|_| too_big())?;
         if digits(value.mantissa) > u32::from(precision) { Err(too_big()) } else { Ok(value) }
     }
-    fn aligned(&self, other: &Self) -> SqlResult<(i128, i128, u8)> {
-        let scale = self.scale.max(other.scale);
-        Ok((self.rescale(scale)?.mantissa, other.rescale(scale)?.mantissa, scale))
-    }
     fn either_nan(&self, other: &Self) -> bool {
         self.is_nan() || other.is_nan()
-    }
-    /// Sum; 22003 past 38 digits.
-    pub fn add(&self, other: &Self) -> SqlResult<Self> {
-        if self.either_nan(other) {
-            return Ok(Decimal::NAN);
-        }
-        let (a, b, scale) = self.aligned(other)?;
-        a.checked_add(b).and_then(|sum| Decimal::new(sum, scale)).ok_or_else(overflow)
-    }
-    /// Difference; 22003 past 38 digits.
-    pub fn sub(&self, other: &Self) -> SqlResult<Self> {
-        if self.either_nan(other) {
-            return Ok(Decimal::NAN);
-        }
-        let (a, b, scale) = self.aligned(other)?;
-        a.checked_sub(b).and_then(|sum| Decimal::new(sum, scale)).ok_or_else(overflow)
-    }
-    /// Product, its scale the sum of both; 22003 past 38 digits.
-    pub fn mul(&self, other: &Self) -> SqlResult<Self> {
-        if self.either_nan(other) {
-            return Ok(Decimal::NAN);
-        }
-        let product = self.mantissa.checked_mul(other.mantissa);
-        product.and_then(|product| Decimal::new(product, self.scale.checked_add(other.scale)?)).ok_or_else(overflow)
-    }
-    /// Quotient with PostgreSQL's result scale (`select_div_scale`); 22012 by zero, 22003 past 38 digits.
-    pub fn div(&self, other: &Self) -> SqlResult<Self> {
-        if self.either_nan(other) {
-            return Ok(Decimal::NAN);
-        }
-        if other.is_zero() {
-            return Err(SqlError::division_by_zero());
-        }
-        let scale = self.quotient_scale(other);
-        // dividend × 10^(scale − self.scale + other.scale) ÷ divisor
-        let shift = i32::from(scale) - i32::from(self.scale) + i32::from(other.scale);
-        let (dividend, divisor) = if shift >= 0 {
-            (power_of_ten(shift as u32).and_then(|power| self.mantissa.checked_mul(power)), Some(other.mantissa))
-        } else {
-            let power = power_of_ten(shift.unsigned_abs());
-            (Some(self.mantissa), power.and_then(|power| other.mantissa.checked_mul(power)))
-        };
-        let (Some(dividend), Some(divisor)) = (dividend, divisor) else { return Err(overflow()) };
-        Decimal::new(divide_rounded(dividend, divisor), scale).ok_or_else(overflow)
-    }
-    /// Remainder with the sign of the dividend; 22012 by zero.
-    pub fn rem(&self, other: &Self) -> SqlResult<Self> {
-        if self.either_nan(other) {
-            return Ok(Decimal::NAN);
-        }
-        if other.is_zero() {
-            return Err(SqlError::division_by_zero());
-        }
-        let (a, b, scale) = self.aligned(other)?;
-        Decimal::new(a % b, scale).ok_or_else(overflow)
-    }
-    /// With the other sign.
-    pub fn neg(&self) -> Self {
-        Decimal { mantissa: -self.mantissa, scale: self.scale }
-    }
-    /// Weight (in digits base 10,000) and value of the first such digit, as PostgreSQL's NumericVar has them.
-    fn weight_and_first(&self) -> (i32, i32) {
-        if self.mantissa == 0 {
-            return (0, 0);
-        }
-        // Position of the leading decimal digit relative to the point: 0 for units.
-        let leading = digits(self.mantissa) as i32 - 1 - i32::from(self.scale);
-        let weight = leading.div_euclid(4);
-        let magnitude = self.mantissa.unsigned_abs();
-        let shift = weight * 4 + i32::from(self.scale);
-        let first = if shift >= 0 {
-            magnitude / 10u128.pow(shift as u32)
-        } else {
-            magnitude * 10u128.pow(shift.unsigned_abs())
-        };
-        (weight, first as i32)
-    }
-    fn quotient_scale(&self, other: &Self) -> u8 {
-        let (weight_1, first_1) = self.weight_and_first();
-        let (weight_2, first_2) = other.weight_and_first();
-        let mut quotient_weight = weight_1 - weight_2;
-        if first_1 <= first_2 {
-            quotient_weight -= 1;
-        }
-        let scale = MIN_SIGNIFICANT_DIGITS - quotient_weight * 4;
-        scale.max(i32::from(self.scale)).max(i32::from(other.scale)).clamp(0, i32::from(MAX_PRECISION)) as u8
-    }
-    /// The nearest float.
-    pub fn to_f64(&self) -> f64 {
-        if self.scale == 0 {
-            return self.mantissa as f64;
-        }
-        let mut text = String::new();
-        self.format(&mut text);
-        text.parse().expect("a decimal number reads as a float")
-    }
-    /// A float as numeric, with the 15 digits PostgreSQL's cast keeps (`digits` = 6 for real).
-    pub fn from_f64(value: f64, digits: usize) -> SqlResult<Self> {
-        if value.is_nan() {
-            return Ok(Decimal::NAN);
-        }
-        if value.is_infinite() {
-            return Err(infinite());
-        }
-        let text = format!("{value:.*e}", digits - 1);
-        let (mantissa, exponent) = text.split_once('e').expect("{:e} writes an e");
-        let mantissa =
-            if mantissa.contains('.') { mantissa.trim_end_matches('0').trim_end_matches('.') } else { mantissa };
-        Decimal::parse(&format!("{mantissa}e{exponent}"))
-    }
-    /// Rounded to a whole number; `None` when that is no i64.
-    pub fn to_i64(&self) -> Option<i64> {
-        if self.is_nan() {
-            return None;
-        }
-        i64::try_from(self.rescale(0).ok()?.mantissa).ok()
     }
     /// `numeric_in` without a modifier.
     pub fn parse(text: &str) -> SqlResult<Self> {
@@ -340,18 +218,6 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_has_postgresqls_scales() {
-        // Each checked with PostgreSQL 15.
-        assert_eq!(shown(d("1.50").add(&d("2.5")).unwrap()), "4.00");
-        assert_eq!(shown(d("1.50").mul(&d("2.5")).unwrap()), "3.750");
-        assert_eq!(shown(d("1").div(&d("3")).unwrap()), "0.33333333333333333333");
-        assert_eq!(shown(d("10").div(&d("3")).unwrap()), "3.3333333333333333");
-        assert_eq!(shown(d("100000").div(&d("3")).unwrap()), "33333.333333333333");
-        assert_eq!(shown(d("7.5").rem(&d("2")).unwrap()), "1.5");
-        assert_eq!(d("1").div(&d("0")).unwrap_err().sqlstate, SqlState::DIVISION_BY_ZERO);
-    }
-
-    #[test]
     fn text_goes_in_and_out() {
         for (input, output) in [
             ("1.50", "1.50"),
@@ -383,7 +249,6 @@ mod tests {
     fn nan_is_above_all_and_stays() {
         let most = d("99999999999999999999999999999999999999");
         assert!(Decimal::NAN > most && Decimal::NAN == d("NaN") && !Decimal::NAN.is_zero());
-        assert!(Decimal::NAN.div(&d("0")).unwrap().is_nan() && most.add(&Decimal::NAN).unwrap().is_nan());
-        assert!(Decimal::NAN.fit(5, 2).unwrap().is_nan() && Decimal::NAN.to_f64().is_nan());
+        assert!(Decimal::NAN.fit(5, 2).unwrap().is_nan());
     }
 }

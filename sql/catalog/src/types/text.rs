@@ -1,4 +1,6 @@
 //! Text forms: PostgreSQL's input and output functions.
+//!
+//! The types with a datum of their own are read and written here, without a copy. A property test holds each against the crate `pg`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -62,7 +64,9 @@ pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> S
             values::datum(opaque::input(text, pg_type.plain(), settings)?, pg_type.plain())?
         }
         PgType::Uuid => Datum::Uuid(parse_uuid(str)?),
-        PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(parse_oid(str, pg_type)?),
+        PgType::Oid | PgType::Regclass | PgType::Regtype => {
+            values::datum(opaque::input(text, PgType::Oid.plain(), settings)?, pg_type.plain())?
+        }
         PgType::Void => Datum::Null,
         other => opaque::parse(text, other.plain(), settings)?,
     })
@@ -93,20 +97,6 @@ fn parse_int<T: std::str::FromStr<Err = std::num::ParseIntError>>(text: &str, pg
         }
         _ => SqlError::invalid_input(pg_type.sql_name(), text),
     })
-}
-
-fn parse_oid(text: &str, pg_type: PgType) -> SqlResult<u32> {
-    let word = text.trim_matches(|c: char| c.is_ascii_whitespace());
-    if let Ok(oid) = word.parse::<u32>() {
-        return Ok(oid);
-    }
-    match word.parse::<i32>() {
-        Ok(negative) => Ok(negative as u32),
-        Err(_) if word.bytes().all(|b| b.is_ascii_digit()) && !word.is_empty() => {
-            Err(SqlError::value_out_of_range(pg_type.sql_name(), text))
-        }
-        Err(_) => Err(SqlError::invalid_input(pg_type.sql_name(), text)),
-    }
 }
 
 /// `byteain`: `\x` and hexadecimal digits, or the escape form.
@@ -200,10 +190,21 @@ pub fn format(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
     written.expect("a String takes everything");
 }
 
+/// The text of a value without the blanks or zeros at its end that equality ignores.
+pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
+    let mut shown = String::new();
+    format(datum, pg_type.plain(), &FormatSettings::default(), &mut shown);
+    match pg_type.below_domains() {
+        PgType::Bpchar => shown.trim_end_matches(' ').to_owned(),
+        PgType::Numeric if shown.contains('.') => shown.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        _ => shown,
+    }
+}
+
 fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     match datum {
-        Datum::Float4(v) => float::format_f32(*v, settings.shortest_floats, out),
-        Datum::Float8(v) => float::format_f64(*v, settings.shortest_floats, out),
+        Datum::Float4(v) => pg::floats::show_f32(*v, settings.shortest_floats, out),
+        Datum::Float8(v) => pg::floats::show_f64(*v, settings.shortest_floats, out),
         Datum::Numeric(v) => v.format(out),
         Datum::Text(v) => {
             out.push_str(v.as_str());
@@ -253,6 +254,8 @@ fn format_bytea(bytes: &[u8], escape: bool, out: &mut String) {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn round(text: &str, column_type: impl Into<ColumnType>) -> Result<String, &'static str> {
@@ -262,6 +265,47 @@ mod tests {
         let mut out = String::new();
         format(&datum, column_type, &settings, &mut out);
         Ok(out)
+    }
+
+    /// A type, and a text that is one of its values or nearly so.
+    fn typed_texts() -> impl Strategy<Value = (ColumnType, String)> {
+        let number = " ?[-+]?[0-9]{0,21}([.][0-9]{0,25})?(e[-+]?[0-9]{1,3})? ?|[-+]?(inf|Infinity)|NaN";
+        let characters = |pg_type| ColumnType::characters(pg_type, 3).unwrap();
+        let kinds = vec![
+            (PgType::Bool.plain(), " ?(t|true|tru|YES|y|o|on|of|off|no|n|f|1|0|10) ?"),
+            (PgType::Int2.plain(), " ?[-+]?[0-9]{0,6}[ .]?"),
+            (PgType::Int4.plain(), " ?[-+]?[0-9]{0,11}[ .]?|0[xob][01]{1,3}|1_0"),
+            (PgType::Int8.plain(), " ?[-+]?[0-9]{0,20} ?"),
+            (PgType::Float4.plain(), number),
+            (PgType::Float8.plain(), number),
+            (PgType::Numeric.plain(), number),
+            (ColumnType::numeric(12, 3).unwrap(), number),
+            (characters(PgType::Varchar), "[aä ]{0,5}"),
+            (characters(PgType::Bpchar), "[aä ]{0,5}"),
+            (PgType::Name.plain(), "[aä]{30,70}"),
+            (PgType::Bytea.plain(), r"\\x[0-9a-f]{0,6}|(a|\\\\|\\[0-4][07][07]){0,4}"),
+            (PgType::Uuid.plain(), "[{]?([0-9a-fA]{4}-?){8}[}]?"),
+        ];
+        prop::sample::select(kinds).prop_flat_map(|(column_type, texts)| (Just(column_type), texts))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(20_000))]
+        #[test]
+        fn own_forms_are_those_of_pg((column_type, text) in typed_texts()) {
+            let (oid, settings) = (column_type.pg_type.oid(), FormatSettings::default());
+            let ours = parse(&text.clone().into(), column_type, &settings).map(|datum| {
+                let (mut shown, mut sent) = (String::new(), BytesMut::new());
+                format(&datum, column_type, &settings, &mut shown);
+                binary::send(&datum, column_type, &settings, &mut sent);
+                (shown, sent.to_vec(), values::value(&datum, column_type).map(|value| format!("{value:?}")).ok())
+            });
+            let theirs = opaque::input(&text.into(), column_type, &settings).map(|value| {
+                let shown = pg::io::output(oid, &value, &pg::Facts::default()).unwrap().unwrap();
+                (shown, pg::io::send(oid, &value).unwrap(), Some(format!("{value:?}")))
+            });
+            prop_assert_eq!(ours.map_err(|error| error.sqlstate), theirs.map_err(|error| error.sqlstate));
+        }
     }
 
     #[test]

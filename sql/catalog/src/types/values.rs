@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use pg::{Numeric, Value};
 
-use super::{ColumnType, Datum, FormatSettings, PgType, Text, binary, datetime, opaque};
+use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, datetime, opaque};
 use crate::error::{SqlError, SqlResult};
 
 const EPOCH_DAYS: i32 = datetime::POSTGRES_EPOCH_DAYS;
@@ -36,6 +36,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         Datum::Float8(v) => Value::Float8(*v),
         Datum::Uuid(v) => Value::Uuid(*v),
         Datum::Oid(v) => Value::Oid(*v),
+        Datum::Numeric(v) if !v.is_nan() => Value::Numeric(Numeric::from_decimal(v.mantissa(), v.scale().into())),
         Datum::Date(v) if *v == i32::MAX || *v == i32::MIN => Value::Date(*v),
         Datum::Date(v) => Value::Date(v.saturating_sub(EPOCH_DAYS)),
         Datum::Timestamp(v) => Value::Timestamp(to_epoch(*v)),
@@ -87,7 +88,20 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     })
 }
 
+/// The same, but a `numeric` without a modifier is a [`Decimal`] where one holds it. Keys of `numeric(p, s)` are made of these.
+pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
+    match &value {
+        Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),
+        _ => datum(value, column_type),
+    }
+}
+
 fn numeric(value: &Numeric) -> SqlResult<Datum> {
+    let decimal = |scale: u8| Decimal::new(value.to_decimal(scale.into())?, scale);
+    if let Some(decimal) = u8::try_from(value.dscale()).ok().and_then(decimal) {
+        return Ok(Datum::Numeric(decimal));
+    }
+    // NaN, or the error for a value that is too wide.
     let bytes = pg::io::send(pg::oid::NUMERIC, &Value::Numeric(value.clone()))?;
     binary::receive(&Bytes::from(bytes), PgType::Numeric.plain())
 }

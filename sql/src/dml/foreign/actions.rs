@@ -15,12 +15,12 @@ use catalog::{
 use kv::RowLockMode;
 use pg::WriteKind;
 
-use super::{Gone, Integrity, Pair, Statement, at, castable, name_of, types_of};
+use super::{Gone, Integrity, Pair, Statement, at, exactly, name_of, types_of};
 use crate::{
     counters::Counter,
     dml::{Certainty, Target, target::Change},
-    eval::{Env, cast},
     keyplan::compile::default_scalar,
+    scalar::Env,
 };
 
 impl Integrity<'_> {
@@ -178,10 +178,9 @@ impl Integrity<'_> {
     }
 
     fn assigned(&self, child: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Vec<Datum>> {
-        let column = |((at, value), from): ((&usize, &Datum), _)| {
-            let to = child.columns[*at].column_type;
-            cast::cast(castable(value, from, to.pg_type), to, false, self.settings)
-        };
+        let env = Env { row: &[], params: &[], now_us: self.now_us, settings: self.settings };
+        let column =
+            |((at, value), from): ((&usize, &Datum), _)| exactly(value, from, child.columns[*at].column_type, &env);
         key.columns.iter().zip(values).zip(types_of(self.parent(key)?, &key.referenced)).map(column).collect()
     }
 

@@ -38,15 +38,15 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Action,
     planted::{Plant, Planted},
-    types::{ColumnType, Datum, FormatSettings, PgType},
+    types::{ColumnType, Datum, FormatSettings, PgType, text},
 };
 use parking_lot::Mutex;
 
 use super::{RowLocking, target::Change, unique};
 use crate::{
     codec::{TableCodec, key},
-    eval::cast,
     reader::Reader,
+    scalar::{Env, Function},
 };
 
 pub(super) use checks::{Check, Subject};
@@ -366,11 +366,11 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
 /// Values as values of other types; `None` when those have no equal ones.
 fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        let value = castable(value, *from, *to);
         // `character` would take such a text for equal to one that its own type tells apart.
-        let is_padded = matches!(&value, Datum::Text(text) if text.as_str().ends_with(' '));
-        match cast::cast(value, to.plain(), true, &FormatSettings::default()) {
-            Ok(_) if is_padded && from != to && to.below_domains() == PgType::Bpchar => Ok(None),
+        let is_padded =
+            || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
+        match exactly(value, *from, to.plain(), &Env::of_row(&[])) {
+            Ok(_) if is_padded() => Ok(None),
             Ok(value) => Ok(Some(value)),
             Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
             Err(error) => Err(error),
@@ -379,16 +379,16 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
     values.iter().zip(from.iter().zip(to)).map(one).collect()
 }
 
-/// A value in a form that a cast to another type keeps exactly, or refuses.
-fn castable(value: &Datum, from: PgType, to: PgType) -> Datum {
-    if from == to || value.is_null() || (from.is_integer() && to.is_integer()) {
-        return value.clone();
+/// A value as a column of type `to` stores it. A value of another type goes by its text, so no cast rounds it.
+fn exactly(value: &Datum, from: PgType, to: ColumnType, env: &Env<'_>) -> SqlResult<Datum> {
+    if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
+        return to.fit(value.clone());
     }
-    let mut shown = String::new();
-    catalog::types::text::format(value, from.plain(), &FormatSettings::default(), &mut shown);
-    Datum::text(match from.below_domains() {
-        PgType::Bpchar => shown.trim_end_matches(' '),
-        PgType::Numeric if shown.contains('.') => shown.trim_end_matches('0').trim_end_matches('.'),
-        _ => &shown,
-    })
+    if from.is_integer()
+        && to.pg_type.is_integer()
+        && let Some(cast) = Function::cast(from.plain(), to, pg::CastContext::Assignment)
+    {
+        return cast.call(std::slice::from_ref(value), env);
+    }
+    text::parse(&text::without_padding(value, from).into(), to, env.settings)
 }

@@ -1,4 +1,6 @@
-//! sqlparser's expressions to [`Scalar`]s: PostgreSQL's typing of the ones it knows. PURE.
+//! sqlparser's expressions to [`Scalar`]s. The compiler decides which expressions are admitted, and `pg` what their types are. PURE.
+
+use std::fmt::Display;
 
 use catalog::{
     CatalogSnapshot, Sequence, TableDescriptor,
@@ -7,15 +9,16 @@ use catalog::{
     system::oids,
     types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
 };
+use pg::CastContext;
 use sqlparser::ast::{BinaryOperator, CastKind, Expr, FunctionArguments, Ident, UnaryOperator, Value};
 
-use super::{Comparison, Env, Scalar, arith, cast, common_number};
+use super::{Env, Function, Scalar};
 use crate::{ddl::column::next_value_of, statement::type_names};
 
 /// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
 const MAX_DEPTH: usize = 64;
 /// Highest number of a parameter, as the protocol counts them in 16 bits.
-pub const MAX_PARAMS: usize = u16::MAX as usize;
+const MAX_PARAMS: usize = u16::MAX as usize;
 
 /// Why an expression was not compiled.
 #[derive(Debug)]
@@ -24,6 +27,16 @@ pub enum Refusal {
     Unknown,
     /// It is wrong on every way.
     Error(SqlError),
+}
+
+impl Refusal {
+    /// The error where no other way takes the expression: 0A000 names `what`.
+    pub fn into_error(self, what: impl Display) -> SqlError {
+        match self {
+            Refusal::Error(error) => error,
+            Refusal::Unknown => SqlError::unsupported(what.to_string()),
+        }
+    }
 }
 
 impl From<SqlError> for Refusal {
@@ -108,15 +121,11 @@ impl<'a> Compiler<'a> {
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }
 
-    /// An expression that something is computed of. Opaque values are the row engine's.
+    /// An expression that something is computed of. The types without a datum of their own are the row engine's.
     fn operand(&mut self, expr: &Expr) -> Compiled {
         let typed = self.expr(expr)?;
-        let is_opaque = matches!(typed.scalar, Scalar::Column(_) | Scalar::Literal(Datum::Other(_)));
         let pg_type = typed.column_type.pg_type;
-        match pg_type.is_known() && !pg_type.is_named() && !(is_opaque && typed.column_type.is_opaque()) {
-            true => Ok(typed),
-            false => Err(Refusal::Unknown),
-        }
+        if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(Refusal::Unknown) }
     }
 
     /// An expression whose type is whatever it is.
@@ -167,19 +176,7 @@ impl<'a> Compiler<'a> {
     /// An expression as it is stored into a column of type `to`. 42804 when that needs a written cast.
     pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
         let input = self.expected(expr, to.pg_type)?;
-        self.assign(input, to, column)
-    }
-
-    /// The assignment's cast of an expression that is compiled already.
-    pub fn assign(&mut self, input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
-        let from = input.column_type.pg_type;
-        if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
-            return Err(Refusal::Unknown);
-        }
-        if !cast::assignable(from, to.pg_type) {
-            return Err(cast::mismatch(column, to, from).into());
-        }
-        Ok(self.cast_scalar(input, to, false)?.scalar)
+        assignment(input, to, column)
     }
 
     /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
@@ -189,11 +186,11 @@ impl<'a> Compiler<'a> {
             return Err(Refusal::Unknown);
         }
         let input = self.expr(expr)?;
-        Ok(self.adopt(input, to)?)
+        self.adopt(input, to)
     }
 
     /// Gives `to` to what has no type yet.
-    fn adopt(&mut self, input: Typed, to: PgType) -> Result<Typed, SqlError> {
+    fn adopt(&mut self, input: Typed, to: PgType) -> Compiled {
         if input.column_type.pg_type != PgType::Unknown || to == PgType::Unknown {
             return Ok(input);
         }
@@ -214,42 +211,20 @@ impl<'a> Compiler<'a> {
                 if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
                     && error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED
                 {
-                    return Err(error);
+                    return Err(error.into());
                 }
-                let input = Box::new(Scalar::Literal(Datum::Text(text)));
-                typed(Scalar::Cast { input, to: to.plain(), explicit: true }, to)
+                typed(Scalar::Input(text, to), to)
             }
-            other => typed(Scalar::Cast { input: Box::new(other), to: to.plain(), explicit: true }, to),
+            _ => return Err(Refusal::Unknown),
         })
     }
 
     fn cast(&mut self, expr: &Expr, to: ColumnType) -> Compiled {
-        self.operand(expr)?;
-        if !to.is_known() {
+        if !to.is_known() || to.pg_type.is_named() {
             return Err(Refusal::Unknown);
         }
-        let input = self.expected(expr, to.pg_type)?;
-        let from = input.column_type.pg_type;
-        // Names of relations and types need the catalog; intervals of text need the general way.
-        if to.pg_type.is_oid() || from.is_oid() || !cast::castable(from, to.pg_type) {
-            return Err(Refusal::Unknown);
-        }
-        Ok(self.cast_scalar(input, to, true)?)
-    }
-
-    fn cast_scalar(&mut self, input: Typed, to: ColumnType, explicit: bool) -> Result<Typed, SqlError> {
-        let modified = to.type_mod != NO_TYPE_MOD;
-        if input.column_type == to || (input.column_type.pg_type == to.pg_type && !modified) {
-            return Ok(typed(input.scalar, to));
-        }
-        match input.scalar {
-            // Literals are cast now, unless the result hangs on the session's time zone.
-            Scalar::Literal(value) if !matches!(to.pg_type, PgType::Timestamp | PgType::TimestampTz | PgType::Date) => {
-                let value = cast::cast(value, to, explicit, &FormatSettings::default())?;
-                Ok(typed(Scalar::Literal(value), to))
-            }
-            input => Ok(typed(Scalar::Cast { input: Box::new(input), to, explicit }, to)),
-        }
+        let input = self.operand(expr)?;
+        cast(self.adopt(input, to.pg_type)?, to, CastContext::Explicit)
     }
 
     fn value(&mut self, value: &Value) -> Compiled {
@@ -282,30 +257,28 @@ impl<'a> Compiler<'a> {
     }
 
     fn unary(&mut self, op: &UnaryOperator, expr: &Expr) -> Compiled {
+        // The sign belongs to the literal: -2147483648 is an integer.
+        if let (UnaryOperator::Minus, Expr::Value(value)) = (op, expr)
+            && let Value::Number(digits, _) = &value.value
+        {
+            return number(&format!("-{digits}"));
+        }
         let input = self.operand(expr)?;
         match op {
-            UnaryOperator::Not => {
-                let input = self.adopt(input, PgType::Bool)?;
-                self.require(&input, PgType::Bool)?;
-                Ok(typed(Scalar::Not(Box::new(input.scalar)), PgType::Bool))
-            }
-            UnaryOperator::Plus if input.column_type.pg_type.is_number() => Ok(input),
-            UnaryOperator::Minus if input.column_type.pg_type.is_number() => {
-                let plain = input.column_type.pg_type;
-                Ok(match input.scalar {
-                    Scalar::Literal(value) => typed(Scalar::Literal(arith::negate(&value)?), plain),
-                    other => typed(Scalar::Negate(Box::new(other)), plain),
-                })
-            }
+            UnaryOperator::Not => Ok(typed(Scalar::Not(self.condition(input)?), PgType::Bool)),
+            UnaryOperator::Plus if input.column_type.pg_type.is_number() => self.operator("+", vec![input]),
+            UnaryOperator::Minus if input.column_type.pg_type.is_number() => self.operator("-", vec![input]),
             _ => Err(Refusal::Unknown),
         }
     }
 
-    fn require(&self, input: &Typed, pg_type: PgType) -> Result<(), Refusal> {
-        if input.column_type.pg_type == pg_type { Ok(()) } else { Err(Refusal::Unknown) }
+    fn condition(&mut self, input: Typed) -> Result<Box<Scalar>, Refusal> {
+        let input = self.adopt(input, PgType::Bool)?;
+        if input.column_type.pg_type == PgType::Bool { Ok(Box::new(input.scalar)) } else { Err(Refusal::Unknown) }
     }
 
     fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Compiled {
+        use BinaryOperator as B;
         let (left, right) = (self.operand(left)?, self.operand(right)?);
         // Constant folding may drop the other operand, and with it its errors.
         let drops = |null: &Typed, other: &Typed| {
@@ -315,74 +288,40 @@ impl<'a> Compiler<'a> {
         if drops(&left, &right) || drops(&right, &left) {
             return Err(Refusal::Unknown);
         }
-        // What has no type takes the other side's.
-        let left = self.adopt(left, right.column_type.pg_type)?;
-        let right = self.adopt(right, left.column_type.pg_type)?;
-        use BinaryOperator as B;
-        match op {
-            B::And | B::Or => {
-                let (left, right) = (self.adopt(left, PgType::Bool)?, self.adopt(right, PgType::Bool)?);
-                self.require(&left, PgType::Bool)?;
-                self.require(&right, PgType::Bool)?;
-                let (left, right) = (Box::new(left.scalar), Box::new(right.scalar));
-                let scalar = if *op == B::And { Scalar::And(left, right) } else { Scalar::Or(left, right) };
-                Ok(typed(scalar, PgType::Bool))
-            }
-            B::Plus => self.arithmetic(arith::Operator::Add, left, right),
-            B::Minus => self.arithmetic(arith::Operator::Sub, left, right),
-            B::Multiply => self.arithmetic(arith::Operator::Mul, left, right),
-            B::Divide => self.arithmetic(arith::Operator::Div, left, right),
-            B::Modulo => self.arithmetic(arith::Operator::Rem, left, right),
-            B::Eq => self.compare(Comparison::Equal, left, right),
-            B::NotEq => self.compare(Comparison::NotEqual, left, right),
-            B::Lt => self.compare(Comparison::Less, left, right),
-            B::LtEq => self.compare(Comparison::LessOrEqual, left, right),
-            B::Gt => self.compare(Comparison::Greater, left, right),
-            B::GtEq => self.compare(Comparison::GreaterOrEqual, left, right),
-            _ => Err(Refusal::Unknown),
-        }
-    }
-
-    fn arithmetic(&mut self, operator: arith::Operator, left: Typed, right: Typed) -> Compiled {
-        let common = common_number(left.column_type.pg_type, right.column_type.pg_type).ok_or(Refusal::Unknown)?;
-        let division = matches!(operator, arith::Operator::Div | arith::Operator::Rem);
-        let float = matches!(common, PgType::Float4 | PgType::Float8);
-        // The scale of a numeric quotient is the general way's affair; floats have no %.
-        if (common == PgType::Numeric && division) || (float && operator == arith::Operator::Rem) {
-            return Err(Refusal::Unknown);
-        }
-        let left = self.cast_scalar(left, common.plain(), true)?.scalar;
-        let right = self.cast_scalar(right, common.plain(), true)?.scalar;
-        let is_constant = matches!((&left, &right), (Scalar::Literal(_), Scalar::Literal(_)));
-        let scalar = Scalar::Arithmetic(operator, Box::new(left), Box::new(right));
-        if !is_constant {
-            return Ok(typed(scalar, common));
-        }
-        // An error is one whether a row needs the value or not.
-        let env = Env { row: &[], params: &[], now_us: 0, settings: &FormatSettings::default() };
-        Ok(typed(Scalar::Literal(scalar.eval(&env)?), common))
-    }
-
-    fn compare(&mut self, comparison: Comparison, left: Typed, right: Typed) -> Compiled {
-        let (a, b) = (left.column_type.pg_type, right.column_type.pg_type);
-        let common = if a.is_text() && b.is_text() {
-            // char(n) meets text as text once its blanks are gone, which they are.
-            if a == PgType::Bpchar || b == PgType::Bpchar {
-                if a != b && a != PgType::Unknown && b != PgType::Unknown {
-                    return Err(Refusal::Unknown);
-                }
-                PgType::Bpchar
-            } else {
-                PgType::Text
-            }
-        } else if a == b {
-            a
-        } else {
-            common_number(a, b).ok_or(Refusal::Unknown)?
+        let types = [left.column_type.pg_type, right.column_type.pg_type];
+        let all = |test: fn(PgType) -> bool| types.iter().all(|own| *own == PgType::Unknown || test(*own));
+        let are_numbers = all(PgType::is_number);
+        let are_alike = are_numbers
+            || types[0] == types[1]
+            || types.contains(&PgType::Unknown)
+            || all(|own| own.is_text() && own != PgType::Bpchar);
+        let (name, is_admitted) = match op {
+            B::And => return Ok(typed(Scalar::And(self.condition(left)?, self.condition(right)?), PgType::Bool)),
+            B::Or => return Ok(typed(Scalar::Or(self.condition(left)?, self.condition(right)?), PgType::Bool)),
+            B::Plus => ("+", are_numbers),
+            B::Minus => ("-", are_numbers),
+            B::Multiply => ("*", are_numbers),
+            B::Divide => ("/", are_numbers),
+            B::Modulo => ("%", are_numbers),
+            B::Eq => ("=", are_alike),
+            B::NotEq => ("<>", are_alike),
+            B::Lt => ("<", are_alike),
+            B::LtEq => ("<=", are_alike),
+            B::Gt => (">", are_alike),
+            B::GtEq => (">=", are_alike),
+            _ => return Err(Refusal::Unknown),
         };
-        let left = self.cast_scalar(left, common.plain(), true)?.scalar;
-        let right = self.cast_scalar(right, common.plain(), true)?.scalar;
-        Ok(typed(Scalar::Compare(comparison, Box::new(left), Box::new(right)), PgType::Bool))
+        if is_admitted { self.operator(name, vec![left, right]) } else { Err(Refusal::Unknown) }
+    }
+
+    fn operator(&mut self, name: &'static str, operands: Vec<Typed>) -> Compiled {
+        let types = Vec::from_iter(operands.iter().map(|operand| operand.column_type.pg_type));
+        let operator = Function::operator(name, &types).ok_or(Refusal::Unknown)?;
+        let argument = |(operand, to): (Typed, &ColumnType)| {
+            Ok(cast(self.adopt(operand, to.pg_type)?, *to, CastContext::Implicit)?.scalar)
+        };
+        let arguments = operands.into_iter().zip(&operator.takes).map(argument).collect::<Result<_, Refusal>>()?;
+        call(operator, arguments)
     }
 
     fn function(&mut self, function: &sqlparser::ast::Function) -> Compiled {
@@ -402,21 +341,63 @@ impl<'a> Compiler<'a> {
         if !bare || function.over.is_some() || function.filter.is_some() {
             return Err(Refusal::Unknown);
         }
-        let as_type = |to: PgType| {
-            let input = Box::new(Scalar::Now);
-            typed(Scalar::Cast { input, to: to.plain(), explicit: true }, to)
-        };
+        let as_type = |to: PgType| cast(typed(Scalar::Now, PgType::TimestampTz), to.plain(), CastContext::Explicit);
         match name.as_str() {
             "now" | "current_timestamp" | "transaction_timestamp" => Ok(typed(Scalar::Now, PgType::TimestampTz)),
-            "localtimestamp" => Ok(as_type(PgType::Timestamp)),
-            "current_date" => Ok(as_type(PgType::Date)),
+            "localtimestamp" => as_type(PgType::Timestamp),
+            "current_date" => as_type(PgType::Date),
             _ => Err(Refusal::Unknown),
         }
     }
 }
 
+/// An expression as it is stored into `column`, of type `to`. 42804 when that needs a written cast.
+pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
+    let from = input.column_type.pg_type;
+    if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
+        return Err(Refusal::Unknown);
+    }
+    if input.column_type == to {
+        return Ok(input.scalar);
+    }
+    let converted = cast(input, to.pg_type.plain(), CastContext::Assignment).map_err(|refusal| match refusal {
+        Refusal::Unknown => {
+            let (to, from) = (to.pg_type.sql_name(), from.sql_name());
+            let message = format!("column \"{column}\" is of type {to} but expression is of type {from}");
+            let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
+            Refusal::Error(error.with_hint("You will need to rewrite or cast the expression."))
+        }
+        error => error,
+    })?;
+    Ok(match converted.scalar {
+        scalar if to.type_mod == NO_TYPE_MOD => scalar,
+        Scalar::Literal(value) => Scalar::Literal(to.fit(value)?),
+        scalar => Scalar::Fit(Box::new(scalar), to),
+    })
+}
+
+/// Refused when the context allows no cast.
+fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
+    let from = input.column_type;
+    let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
+    // A datum of `character(n)` lacks its trailing blanks. No operator minds that.
+    let gets_blanks = from.pg_type == PgType::Bpchar && context != CastContext::Implicit;
+    let is_alike = (from.pg_type == to.pg_type && !gets_blanks) || (is_varying(from) && is_varying(to));
+    if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {
+        return Ok(typed(input.scalar, to));
+    }
+    call(Function::cast(from, to, context).ok_or(Refusal::Unknown)?, vec![input.scalar])
+}
+
+/// Constant folding: the error of a call with constant arguments is raised, whether a row needs the value or not.
+fn call(function: Function, arguments: Vec<Scalar>) -> Compiled {
+    let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
+    let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
+    Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
+}
+
 /// Index of `$1`, …; 42P02 for a number out of range, refused when it is no number.
-pub fn param_index(name: &str) -> Result<usize, Refusal> {
+fn param_index(name: &str) -> Result<usize, Refusal> {
     let number = name.strip_prefix('$').ok_or(Refusal::Unknown)?;
     match number.parse::<usize>() {
         Ok(at) if (1..=MAX_PARAMS).contains(&at) => Ok(at - 1),

@@ -1,0 +1,62 @@
+//! Operators and casts over datums. The crate `pg` chooses and computes them. PURE.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, PgType, values},
+};
+use pg::{Builtin, CastContext};
+
+use super::Env;
+
+/// An operator or a cast, with the types of its arguments.
+#[derive(Clone, Debug)]
+pub struct Function {
+    builtin: Arc<Builtin>,
+    /// The types of its one or two arguments.
+    pub takes: Vec<ColumnType>,
+    /// The type of its result.
+    pub gives: ColumnType,
+}
+
+impl Function {
+    /// The operator that PostgreSQL chooses for these operands. `None` when there is no such operator, or several.
+    pub fn operator(name: &'static str, operands: &[PgType]) -> Option<Function> {
+        let builtin = Builtin::operator(name, &Vec::from_iter(operands.iter().map(|operand| operand.oid())))?;
+        let known = |oid: &u32| Some(PgType::from_oid(*oid).filter(|pg_type| pg_type.is_known())?.plain());
+        let takes = builtin.takes.iter().map(known).collect::<Option<_>>()?;
+        Some(Function { takes, gives: known(&builtin.gives)?, builtin })
+    }
+
+    /// `None` when the context allows no cast, and for a type that is not [known](PgType::is_known).
+    pub fn cast(from: ColumnType, to: ColumnType, context: CastContext) -> Option<Function> {
+        let are_known = from.pg_type.is_known() && to.pg_type.is_known();
+        let builtin = are_known.then(|| Builtin::cast(from.pg_type.oid(), (to.pg_type.oid(), to.type_mod), context))?;
+        Some(Function { builtin: Arc::new(builtin?), takes: vec![from], gives: to })
+    }
+
+    /// The operator's name; empty for a cast.
+    pub fn name(&self) -> &'static str {
+        self.builtin.name
+    }
+
+    /// The result depends on no setting, and not on the time.
+    pub fn is_immutable(&self) -> bool {
+        self.builtin.is_immutable
+    }
+
+    /// The result; NULL when an argument is. The errors are PostgreSQL's: 22003, 22012, 22P02 and the like.
+    pub fn call(&self, arguments: &[Datum], env: &Env<'_>) -> SqlResult<Datum> {
+        if arguments.iter().any(Datum::is_null) {
+            return Ok(Datum::Null);
+        }
+        let value = |at: usize| values::value(&arguments[at], self.takes[at]);
+        let facts = || values::facts(env.settings, env.now_us);
+        let result = match arguments.len() {
+            1 => self.builtin.call(&[value(0)?], facts),
+            _ => self.builtin.call(&[value(0)?, value(1)?], facts),
+        };
+        values::narrow_datum(result?, self.gives)
+    }
+}

@@ -1,0 +1,34 @@
+-- Key plans compute with PostgreSQL's operators and casts.
+CREATE TABLE t (id int4 PRIMARY KEY, n numeric, p numeric(8,2), c char(3), b bpchar, v varchar(4), r real);
+INSERT INTO t VALUES (-2147483648, 1.5, 1.005, 'a', NULL, 12, 0.1), (1, 1e40, '2', 'b ', NULL, true, 1);
+UPDATE t SET n = n / 7, p = n % 3 + 0.123456789012345678901234567890123456789012, b = c WHERE id = 1;
+SELECT n, p, b || '|', n * n, p / 3, -p, r * 1.1, r::numeric, c::bpchar, v::char(2) FROM t WHERE id = 1;
+SELECT -2147483648, +p, id::oid, r::text, id % -1 FROM t WHERE id = -2147483648;
+SELECT -id FROM t WHERE id = -2147483648;
+
+-- A key of numeric(p, s) meets a computed value, an integer, and a value with many digits.
+CREATE TABLE t (id numeric(8,2) PRIMARY KEY, a int2);
+INSERT INTO t VALUES (1, 1), (1.5, 2);
+SELECT a FROM t WHERE id = 3.0 / 2;
+SELECT a FROM t WHERE id = 1;
+SELECT a FROM t WHERE id = 1.50000000000000000000000000000000000000000000000;
+UPDATE t SET a = 3 WHERE id = 1.50000000000000000000000000000000000000000000000;
+SELECT a FROM t WHERE id = $1; -- text '1.50000000000000000000000000000000000000000000000'
+UPDATE t SET a = a + 1 WHERE id = $1; -- text '1.50000000000000000000000000000000000000000000000'
+SELECT a FROM t;
+
+-- A key meets an integer of another width.
+CREATE TABLE t (id int2 PRIMARY KEY);
+INSERT INTO t VALUES (1), (32767);
+SELECT id FROM t WHERE id = 70000;
+SELECT id FROM t WHERE id IN (1, 70000, 32767);
+SELECT id FROM t WHERE id > 0 AND id < 70000;
+
+-- A foreign key between an integer and numeric(p, s).
+CREATE TABLE u (id numeric(8,2) PRIMARY KEY);
+CREATE TABLE t (id int4 PRIMARY KEY, a int4 REFERENCES u ON UPDATE CASCADE);
+INSERT INTO u VALUES (1);
+INSERT INTO t VALUES (1, 1);
+UPDATE u SET id = 2 WHERE id = 1;
+SELECT a FROM t;
+DELETE FROM u WHERE id = 2;
