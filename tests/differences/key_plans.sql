@@ -32,3 +32,8 @@ INSERT INTO t VALUES (1, 1);
 UPDATE u SET id = 2 WHERE id = 1;
 SELECT a FROM t;
 DELETE FROM u WHERE id = 2;
+
+-- An index without a name is called after its expressions.
+CREATE TABLE t (id int4 PRIMARY KEY, s text);
+CREATE INDEX ON t ((s::int4), (id + 1), (id + 2), (CASE WHEN id > 0 THEN 1 END));
+SELECT indexname FROM pg_indexes WHERE tablename = 't';

@@ -150,7 +150,7 @@ impl Step {
                 (Value::Oid(number), true) => Value::Int4(number.cast_signed()),
                 (same, _) => same.clone(),
             }),
-            Step::ViaText(from, to) => here.input(*to, &fifteen::output(*from, &arguments[0], here)?, -1),
+            Step::ViaText(from, to) => here.input(*to, &here.output(*from, &arguments[0])?, -1),
         }
     }
 }

@@ -7,12 +7,12 @@ use std::borrow::Cow;
 use bigdecimal::{Signed, Zero, num_bigint::BigInt};
 use rupg_analyze::{Expr, ExprKind, FuncForm, Query};
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::{Call, Session};
+use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 use rupg_types::{Numeric, Value, numeric_in, numeric_out};
 
-use crate::{floats, walk::each_node};
+use crate::walk::each_node;
 
 /// `pg_type.oid`, ascending.
 const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
@@ -185,55 +185,38 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
 }
 
 /// The types whose input has taken other bases and underscores since version 16.
-fn has_later_digits(of: u32) -> bool {
+pub(crate) fn has_later_digits(of: u32) -> bool {
     use rupg_types::oid::{INT2, INT4, INT8, NUMERIC, OID};
     matches!(of, INT2 | INT4 | INT8 | NUMERIC | OID)
-}
-
-/// The crates behind the door cast otherwise than PostgreSQL 15 between these types, by way of the text.
-pub(crate) fn casts_otherwise(from: u32, to: u32) -> bool {
-    use rupg_types::oid::{BPCHAR, FLOAT4, FLOAT8, TEXT, VARCHAR};
-    let is_text = |of| matches!(of, TEXT | VARCHAR | BPCHAR);
-    (is_text(from) && has_later_digits(to)) || (matches!(from, FLOAT4 | FLOAT8) && is_text(to))
 }
 
 /// Refuses the input forms that came later: 22P02 for `0x1F` and `1_000`, 22007 for an interval without end.
 ///
 /// Returns a text that later versions read as 15 reads `text`. They take an oid with a leading zero for octal.
 pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
-    let word = text.trim().trim_start_matches(['+', '-']);
-    if has_later_digits(oid) && word.contains(['_', 'x', 'X', 'o', 'O', 'b', 'B']) {
+    let word = || text.trim().trim_start_matches(['+', '-']);
+    if has_later_digits(oid) && text.bytes().any(|byte| matches!(byte.to_ascii_lowercase(), b'_' | b'x' | b'o' | b'b'))
+    {
         let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(oid));
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
     }
-    if oid == rupg_types::oid::INTERVAL && word.eq_ignore_ascii_case("infinity") {
+    if oid == rupg_types::oid::INTERVAL && word().eq_ignore_ascii_case("infinity") {
         let message = format!("invalid input syntax for type interval: \"{text}\"");
         return Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message));
     }
-    let is_octal = oid == rupg_types::oid::OID && word.starts_with('0');
-    Ok(text.trim().parse::<i128>().ok().filter(|_| is_octal).map_or(text.into(), |number| number.to_string().into()))
-}
-
-/// The output function, for a value that is not NULL.
-pub(crate) fn output(oid: u32, value: &Value, session: &dyn Session) -> Result<String> {
-    let mut text = String::new();
-    match value {
-        Value::Float4(number) if session.extra_float_digits() > 0 => floats::show_f32(*number, true, &mut text),
-        Value::Float8(number) if session.extra_float_digits() > 0 => floats::show_f64(*number, true, &mut text),
-        _ => {
-            let mut bytes = Vec::new();
-            rupg_func::output(oid, value, session, &mut bytes)?;
-            text = String::from_utf8(bytes).map_err(|_| Error::internal("an output is not UTF-8"))?;
-        }
+    if oid == rupg_types::oid::OID
+        && word().starts_with('0')
+        && let Ok(number) = text.trim().parse::<i128>()
+    {
+        return Ok(number.to_string().into());
     }
-    Ok(text)
+    Ok(text.into())
 }
 
-/// A cast by way of the text, to the type of the call's result.
-pub(crate) fn via_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ([from], [value]) = (call.args, arguments) else { return Err(Error::internal("a cast without its value")) };
-    let text = output(*from, value, call.session)?;
-    rupg_func::input(call.ret, &input_text(call.ret, &text)?, -1, call.session)
+/// A cast from text to the type of the call's result.
+pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
+    rupg_func::input(call.ret, &input_text(call.ret, text)?, -1, call.session)
 }
 
 /// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.

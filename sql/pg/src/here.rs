@@ -234,6 +234,12 @@ impl<'a> Here<'a> {
         self.calls.scope.replace(outer);
         result
     }
+    /// The output function, for a value that is not NULL.
+    pub(crate) fn output(&self, oid: u32, value: &Value) -> Result<String> {
+        let mut text = Vec::new();
+        rupg_func::output(oid, value, self, &mut text)?;
+        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
+    }
     pub(crate) fn host(&self) -> &dyn Host {
         self.host
     }

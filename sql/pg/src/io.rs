@@ -32,6 +32,24 @@ pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value
     forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, &calls::about(facts, oid))
 }
 
+/// The same for the types whose input needs no session, which is much faster: booleans, integers, floats, `oid`, `bytea` and `uuid`.
+pub fn plain_input(of: u32, text: &str) -> Result<Value> {
+    let text = &*fifteen::input_text(of, text)?;
+    let value = match of {
+        oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
+        oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
+        oid::INT4 => rupg_types::int4_in(text).map(Value::Int4),
+        oid::INT8 => rupg_types::int8_in(text).map(Value::Int8),
+        oid::FLOAT4 => rupg_types::float4_in(text).map(Value::Float4),
+        oid::FLOAT8 => rupg_types::float8_in(text).map(Value::Float8),
+        oid::OID => rupg_types::oid_in(text).map(Value::Oid),
+        oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
+        oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
+        _ => return input(of, -1, text, &Facts::default()),
+    };
+    value.map_err(rupg_func::type_error)
+}
+
 /// Refuses a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields of rows.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
@@ -54,7 +72,18 @@ pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> 
     if value.is_null() {
         return Ok(None);
     }
-    fifteen::output(oid, value, &calls::about(facts, oid)).map(Some)
+    calls::about(facts, oid).output(oid, value).map(Some)
+}
+
+/// The output function of `real` and `double precision`; nothing for other values. `shortest`: `extra_float_digits` is above 0.
+pub fn show_float(value: &Value, shortest: bool, out: &mut String) {
+    let mut text = Vec::with_capacity(32);
+    match value {
+        Value::Float4(number) => rupg_types::float4_out(*number, shortest.into(), &mut text),
+        Value::Float8(number) => rupg_types::float8_out(*number, shortest.into(), &mut text),
+        _ => {}
+    }
+    out.push_str(&String::from_utf8_lossy(&text));
 }
 
 /// The binary form of a `tsquery` without operands.
@@ -157,6 +186,6 @@ impl Names {
         if value.is_null() {
             return Ok(None);
         }
-        fifteen::output(oid, value, &Here::naming(facts, self)).map(Some)
+        Here::naming(facts, self).output(oid, value).map(Some)
     }
 }

@@ -11,7 +11,10 @@ use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
-use rupg_types::{Array, Value, oid::TEXT};
+use rupg_types::{
+    Array, Value,
+    oid::{BPCHAR, TEXT, VARCHAR},
+};
 
 use crate::{
     Host, Names, SqlState, caseless, extensions, fifteen, interrupt,
@@ -59,8 +62,8 @@ enum Run {
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// `current_schema()`.
 const CURRENT_SCHEMA: u32 = 1402;
-/// `int4in`. Its replacement is a cast by way of the text, between any two types.
-const VIA_TEXT: u32 = 42;
+/// `int4in`. Its replacement reads the other types of numbers too.
+const NUMBER_INPUT: u32 = 42;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
@@ -68,7 +71,7 @@ pub(crate) const UNNEST: u32 = 2331;
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
-    (VIA_TEXT, Run::Called(fifteen::via_text)),
+    (NUMBER_INPUT, Run::Called(fifteen::number_input)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
     // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
@@ -247,9 +250,10 @@ pub(crate) fn put_in(query: &mut Query) {
                 expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
             }
             if let ExprKind::CoerceViaIo(value, _) = &expr.kind
-                && fifteen::casts_otherwise(value.ty, expr.ty)
+                && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
+                && fifteen::has_later_digits(expr.ty)
             {
-                expr.kind = ExprKind::Func(plain_call(VIA_TEXT, vec![Expr::clone(value)]));
+                expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
             }
             let function = match &mut expr.kind {
                 ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,

@@ -139,6 +139,13 @@ pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
     }
 }
 
+/// The name that PostgreSQL gives to a column with this expression. `None` for `?column?`.
+pub fn column_name(expression: &str) -> Option<String> {
+    let Node::SelectStmt(select) = parse(&format!("SELECT {expression}")).ok()?.pop()?.node else { return None };
+    let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
+    Some(rupg_analyze::figure_colname(target.val.as_ref())).filter(|name| name != "?column?")
+}
+
 /// A relation's schema, if one was said, and its name.
 pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, String) {
     (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())

@@ -102,13 +102,13 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
                 parts.push(name.clone());
                 (quoted(&name), quoted(&name))
             }
-            Expr::Function(function) => {
-                parts.push(function.name.0.last().and_then(|part| part.as_ident()).map(folded).unwrap_or_default());
-                (expr.to_string(), expr.to_string())
-            }
             _ => {
-                parts.push("expr".to_owned());
-                (expr.to_string(), format!("({expr})"))
+                let text = expr.to_string();
+                let own = pg::column_name(&text).unwrap_or_else(|| "expr".to_owned());
+                let mut numbered = std::iter::once(own.clone()).chain((1..).map(|number| format!("{own}{number}")));
+                parts.extend(numbered.find(|name| !parts.contains(name)));
+                let label = if matches!(expr, Expr::Function(_)) { text.clone() } else { format!("({text})") };
+                (text, label)
             }
         };
         let column_type = immutable(&text, "expression")?;

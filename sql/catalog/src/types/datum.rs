@@ -4,7 +4,7 @@ use std::{cmp::Ordering, fmt};
 
 use bytes::Bytes;
 
-use super::{Decimal, PgType, float};
+use super::{Decimal, PgType};
 
 /// UTF-8 text that shares its buffer: a column's text is a slice of the row it was read from.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -158,8 +158,8 @@ impl Datum {
             (Datum::Int2(a), Datum::Int2(b)) => a.cmp(b),
             (Datum::Int4(a), Datum::Int4(b)) => a.cmp(b),
             (Datum::Int8(a), Datum::Int8(b)) => a.cmp(b),
-            (Datum::Float4(a), Datum::Float4(b)) => float::compare(f64::from(*a), f64::from(*b)),
-            (Datum::Float8(a), Datum::Float8(b)) => float::compare(*a, *b),
+            (Datum::Float4(a), Datum::Float4(b)) => compare_floats(f64::from(*a), f64::from(*b)),
+            (Datum::Float8(a), Datum::Float8(b)) => compare_floats(*a, *b),
             (Datum::Numeric(a), Datum::Numeric(b)) => a.cmp(b),
             (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
             (Datum::Bytea(a), Datum::Bytea(b)) => a.cmp(b),
@@ -170,6 +170,11 @@ impl Datum {
             _ => return None,
         })
     }
+}
+
+/// NaN equals NaN and is above everything, and −0 equals 0.
+fn compare_floats(a: f64, b: f64) -> Ordering {
+    a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
 }
 
 /// Equality of representation: NULL equals NULL, as tests and caches want it. SQL's own is [`Datum::compare`].

@@ -18,7 +18,6 @@ pub mod arrow;
 pub mod binary;
 pub mod datetime;
 pub mod datum;
-pub mod float;
 pub mod numeric;
 pub mod opaque;
 pub mod text;

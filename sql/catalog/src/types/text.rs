@@ -1,10 +1,10 @@
 //! Text forms: PostgreSQL's input and output functions.
 //!
-//! The types with a datum of their own are read and written here, without a copy. A property test holds each against the crate `pg`.
+//! The crate `pg` has them. Texts and decimals are read here, without a copy, and most datums are written here. A property test holds these against `pg`.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, float, opaque, values};
+use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, opaque, values};
 use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Longest identifier, in bytes.
@@ -48,25 +48,24 @@ pub fn checked_text(bytes: &Bytes) -> SqlResult<Text> {
 /// The input function of a type without modifier.
 pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> SqlResult<Datum> {
     let str = text.as_str();
+    let plain = |oid| values::datum(pg::io::plain_input(oid, str)?, pg_type.plain());
     Ok(match pg_type {
-        PgType::Bool => Datum::Bool(parse_bool(str)?),
-        PgType::Int2 => Datum::Int2(parse_int(str, pg_type)?),
-        PgType::Int4 => Datum::Int4(parse_int(str, pg_type)?),
-        PgType::Int8 => Datum::Int8(parse_int(str, pg_type)?),
-        PgType::Float4 => Datum::Float4(float::parse_f32(str)?),
-        PgType::Float8 => Datum::Float8(float::parse_f64(str)?),
+        PgType::Bool => plain(pg::oid::BOOL)?,
+        PgType::Int2 => plain(pg::oid::INT2)?,
+        PgType::Int4 => plain(pg::oid::INT4)?,
+        PgType::Int8 => plain(pg::oid::INT8)?,
+        PgType::Float4 => plain(pg::oid::FLOAT4)?,
+        PgType::Float8 => plain(pg::oid::FLOAT8)?,
         PgType::Numeric => Datum::Numeric(Decimal::parse(str)?),
         PgType::Text | PgType::Varchar | PgType::Unknown => Datum::Text(text.clone()),
         PgType::Bpchar => Datum::Text(text.truncated(str.trim_end_matches(' ').len())),
         PgType::Name => Datum::Text(text.truncated(floor_char_boundary(str, MAX_NAME_BYTES))),
-        PgType::Bytea => Datum::Bytea(parse_bytea(str)?),
+        PgType::Bytea => plain(pg::oid::BYTEA)?,
         PgType::Date | PgType::Timestamp | PgType::TimestampTz => {
             values::datum(opaque::input(text, pg_type.plain(), settings)?, pg_type.plain())?
         }
-        PgType::Uuid => Datum::Uuid(parse_uuid(str)?),
-        PgType::Oid | PgType::Regclass | PgType::Regtype => {
-            values::datum(opaque::input(text, PgType::Oid.plain(), settings)?, pg_type.plain())?
-        }
+        PgType::Uuid => plain(pg::oid::UUID)?,
+        PgType::Oid | PgType::Regclass | PgType::Regtype => plain(pg::oid::OID)?,
         PgType::Void => Datum::Null,
         other => opaque::parse(text, other.plain(), settings)?,
     })
@@ -74,84 +73,6 @@ pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> S
 
 fn floor_char_boundary(text: &str, max: usize) -> usize {
     (0..=max.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)
-}
-
-/// `boolin`: any unambiguous beginning of true, false, yes, no, on, off; 1, 0.
-fn parse_bool(text: &str) -> SqlResult<bool> {
-    let word = text.trim_matches(|c: char| c.is_ascii_whitespace()).to_ascii_lowercase();
-    let begins = |full: &str, least: usize| word.len() >= least && full.starts_with(&word);
-    if word == "1" || begins("true", 1) || begins("yes", 1) || word == "on" {
-        Ok(true)
-    } else if word == "0" || begins("false", 1) || begins("no", 1) || begins("off", 2) {
-        Ok(false)
-    } else {
-        Err(SqlError::invalid_input("boolean", text))
-    }
-}
-
-fn parse_int<T: std::str::FromStr<Err = std::num::ParseIntError>>(text: &str, pg_type: PgType) -> SqlResult<T> {
-    let word = text.trim_matches(|c: char| c.is_ascii_whitespace());
-    word.parse().map_err(|error: std::num::ParseIntError| match error.kind() {
-        std::num::IntErrorKind::PosOverflow | std::num::IntErrorKind::NegOverflow => {
-            SqlError::value_out_of_range(pg_type.sql_name(), text)
-        }
-        _ => SqlError::invalid_input(pg_type.sql_name(), text),
-    })
-}
-
-/// `byteain`: `\x` and hexadecimal digits, or the escape form.
-fn parse_bytea(text: &str) -> SqlResult<Bytes> {
-    if let Some(hex) = text.strip_prefix("\\x") {
-        let digits: Vec<u8> = hex.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        let value = |b: u8| {
-            (b as char).to_digit(16).map(|d| d as u8).ok_or_else(|| {
-                SqlError::new(
-                    SqlState::INVALID_PARAMETER_VALUE,
-                    format!("invalid hexadecimal digit: \"{}\"", (b as char).escape_default()),
-                )
-            })
-        };
-        if !digits.len().is_multiple_of(2) {
-            return Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                "invalid hexadecimal data: odd number of digits",
-            ));
-        }
-        return digits.chunks(2).map(|pair| Ok(value(pair[0])? << 4 | value(pair[1])?)).collect();
-    }
-    let bytes = text.as_bytes();
-    let mut out = BytesMut::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        if bytes[at] != b'\\' {
-            out.extend_from_slice(&bytes[at..=at]);
-            at += 1;
-        } else if bytes.get(at + 1) == Some(&b'\\') {
-            out.extend_from_slice(b"\\");
-            at += 2;
-        } else {
-            let octal = bytes
-                .get(at + 1..at + 4)
-                .filter(|d| (b'0'..=b'3').contains(&d[0]) && d[1..].iter().all(|b| (b'0'..=b'7').contains(b)));
-            let octal = octal.ok_or_else(|| {
-                SqlError::new(SqlState::INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytea")
-            })?;
-            out.extend_from_slice(&[(octal[0] - b'0') << 6 | (octal[1] - b'0') << 3 | (octal[2] - b'0')]);
-            at += 4;
-        }
-    }
-    Ok(out.freeze())
-}
-
-fn parse_uuid(text: &str) -> SqlResult<[u8; 16]> {
-    let body = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);
-    // A hyphen may stand behind each group of four digits.
-    let groups = body.split('-');
-    let digits: String = groups.clone().collect();
-    if digits.len() != 32 || groups.into_iter().any(|group| group.is_empty() || !group.len().is_multiple_of(4)) {
-        return Err(SqlError::invalid_input("uuid", text));
-    }
-    uuid::Uuid::try_parse(&digits).map(uuid::Uuid::into_bytes).map_err(|_| SqlError::invalid_input("uuid", text))
 }
 
 /// Cuts blanks past `n` characters off; 22001 when something else is there. `char(n)` loses all trailing blanks.
@@ -203,8 +124,8 @@ pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
 
 fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     match datum {
-        Datum::Float4(v) => pg::floats::show_f32(*v, settings.shortest_floats, out),
-        Datum::Float8(v) => pg::floats::show_f64(*v, settings.shortest_floats, out),
+        Datum::Float4(v) => pg::io::show_float(&pg::Value::Float4(*v), settings.shortest_floats, out),
+        Datum::Float8(v) => pg::io::show_float(&pg::Value::Float8(*v), settings.shortest_floats, out),
         Datum::Numeric(v) => v.format(out),
         Datum::Text(v) => {
             out.push_str(v.as_str());
@@ -295,7 +216,7 @@ mod tests {
         fn own_forms_are_those_of_pg((column_type, text) in typed_texts()) {
             let (oid, settings) = (column_type.pg_type.oid(), FormatSettings::default());
             let ours = parse(&text.clone().into(), column_type, &settings).map(|datum| {
-                let (mut shown, mut sent) = (String::new(), BytesMut::new());
+                let (mut shown, mut sent) = (String::new(), bytes::BytesMut::new());
                 format(&datum, column_type, &settings, &mut shown);
                 binary::send(&datum, column_type, &settings, &mut sent);
                 (shown, sent.to_vec(), values::value(&datum, column_type).map(|value| format!("{value:?}")).ok())
