@@ -4,6 +4,11 @@ INSERT INTO t VALUES (-2147483648, 1.5, 1.005, 'a', NULL, 12, 0.1), (1, 1e40, '2
 UPDATE t SET n = n / 7, p = n % 3 + 0.123456789012345678901234567890123456789012, b = c WHERE id = 1;
 SELECT n, p, b || '|', n * n, p / 3, -p, r * 1.1, r::numeric, c::bpchar, v::char(2) FROM t WHERE id = 1;
 SELECT -2147483648, +p, id::oid, r::text, id % -1 FROM t WHERE id = -2147483648;
+SELECT -2147483648 - id FROM t WHERE id = 2;
+SELECT -2147483648 - id FROM t WHERE id = 1;
+
+CREATE TABLE t (id int4 PRIMARY KEY);
+INSERT INTO t VALUES (-2147483648);
 SELECT -id FROM t WHERE id = -2147483648;
 
 -- A key of numeric(p, s) meets a computed value, an integer, and a value with many digits.

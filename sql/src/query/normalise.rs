@@ -22,6 +22,9 @@ pub const MAX_LITERALS: usize = 256;
 /// Longer statements are not looked up in the cache either, for the same reason.
 pub const MAX_SHAPE_BYTES: usize = 16 * 1024;
 
+/// A minus before these literals gives them a narrower type, so they stay in the shape.
+const TYPED_BY_SIGN: [&str; 2] = ["2147483648", "9223372036854775808"];
+
 /// What a literal looks like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LiteralKind {
@@ -97,7 +100,9 @@ pub fn shape(sql: &str) -> Option<Shape> {
     let mut shape = Shape { text: String::with_capacity(sql.len()), literals: Vec::new() };
     let mut copied = 0;
     while let Some(token) = scanner.next()? {
-        let Some(kind) = token.literal else { continue };
+        let Some(kind) = token.literal.filter(|_| !TYPED_BY_SIGN.contains(&&sql[token.start..token.end])) else {
+            continue;
+        };
         if shape.literals.len() == MAX_LITERALS {
             return None;
         }
