@@ -3,14 +3,15 @@
 //! Folding decides which errors a statement raises. `1 / 0` fails even without rows, and `a * b < NULL` never overflows.
 //! The engine has the folding of a later version. This module keeps it from the steps that change a result.
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Target};
+use rupg_analyze::{BoolOp, Expr, ExprKind, Func, FuncForm, Query, Target};
 use rupg_common::Result;
 use rupg_exec::Plan;
 use rupg_pgcatalog::builtin;
-use rupg_types::Value;
+use rupg_types::{Value, oid};
 
 use crate::{
     here::Here,
+    tree::{Gate, Volatility, behaviour},
     unread,
     walk::{each_query, visit, visit_mut},
 };
@@ -43,7 +44,49 @@ pub(crate) fn folded(mut query: Query, parameters: &[Value], here: &Here<'_>) ->
     each_query(&mut query, &mut |query| query.each_expr_mut(0, &mut |expr, _| forget_negators(expr)));
     let plan = rupg_exec::prepare(query, here)?;
     let folded = plan.fold(Some(parameters), here)?;
-    Ok(if survives_folding(plan.query()) { folded } else { plan })
+    let plan = if survives_folding(plan.query()) { folded } else { plan };
+    let mut has_early = false;
+    visit(plan.query(), &mut |query| has_early |= !early_conditions(query).is_empty());
+    // A condition must not pass a barrier.
+    if !has_early || Gate::has_barrier(plan.query()) {
+        return Ok(plan);
+    }
+    let mut query = plan.query().clone();
+    visit_mut(&mut query, &mut filter_early);
+    rupg_exec::prepare(query, here)
+}
+
+/// The conditions of HAVING that PostgreSQL tests before it groups (`subquery_planner`): those without aggregates.
+///
+/// A condition over an outer column stays. In WHERE it would change how a plan over columns joins the subquery.
+fn early_conditions(query: &Query) -> Vec<&Expr> {
+    let is_early = |condition: &&Expr| {
+        let mut is_late = |expr: &Expr, _| {
+            let is_outer = matches!(expr.kind, ExprKind::Var(var) if var.levels_up > 0);
+            (is_outer || matches!(expr.kind, ExprKind::Agg(_) | ExprKind::Grouping(_) | ExprKind::SubLink(_)))
+                .then_some(())
+        };
+        condition.as_const() != Some(&Value::Bool(true))
+            && behaviour(condition).0 < Volatility::Volatile
+            && condition.find(0, &mut is_late).is_none()
+    };
+    let having = query.having.iter().filter(|_| query.grouping_sets.is_empty());
+    let parts = having.flat_map(|having| match &having.kind {
+        ExprKind::Bool(BoolOp::And, parts) => &parts[..],
+        _ => std::slice::from_ref(having),
+    });
+    parts.filter(is_early).collect()
+}
+
+/// Adds these conditions to WHERE. So `sum(1 / a) … GROUP BY a HAVING a <> 0` does not fail, and `HAVING false` tests no row.
+fn filter_early(query: &mut Query) {
+    let early = Vec::from_iter(early_conditions(query).into_iter().cloned());
+    if let Some(never) = early.iter().find(|condition| condition.as_const().is_some()) {
+        query.filter = Some(never.clone());
+    } else if !early.is_empty() {
+        let all = query.filter.take().into_iter().chain(early).collect();
+        query.filter = Some(Expr::new(ExprKind::Bool(BoolOp::And, all), oid::BOOL));
+    }
 }
 
 /// Folding makes `NOT a ~* b` a call of the built-in `!~*`. An operator whose function was replaced must keep its NOT.

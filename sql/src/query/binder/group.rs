@@ -89,8 +89,8 @@ impl Binder<'_> {
         (level.done, level.grouped) = (done, true);
         // DataFusion 56 pushes conditions without columns below an aggregate without keys, which gives its one row all the same. Below a limit
         // they do not go.
-        let has_conditions = self.levels.len() > 1 || query.having.is_some();
-        let alone = keys.is_empty() && has_conditions && !tree::reads_outer(query);
+        let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
+        let alone = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(planned)?;
         Ok(Some(if alone { plan.limit(0, Some(1)).map_err(planned)? } else { plan }))
     }
