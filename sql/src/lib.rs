@@ -14,7 +14,7 @@
 //!                                          kv::Txn
 //! ```
 //!
-//! One planner serves all statements, and the plan of a statement's shape is kept: its literals are parameters. [`catalog::types`]
+//! One planner serves all statements, and a key plan is kept for its statement's shape: the literals are parameters. [`catalog::types`]
 //! holds PostgreSQL's types with their oids and their text and binary forms; [`catalog::error`] its error codes.
 //!
 //! What it does not do: frame messages (`server::pgwire`), route keys to regions or commit (`kv`), keep rows anywhere

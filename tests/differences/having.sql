@@ -19,3 +19,8 @@ SELECT b, (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING false) FROM t;
 SELECT b FROM t WHERE EXISTS (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING count(*) >= t.a);
 SELECT b, c FROM t LEFT JOIN LATERAL (SELECT count(*) AS c FROM t u WHERE u.a = t.a + 2 HAVING count(*) > t.a) x ON true;
 SELECT b, c FROM t LEFT JOIN LATERAL (SELECT count(*) AS c FROM t u WHERE u.a = t.a + 2 HAVING false) x ON true;
+SELECT b FROM t WHERE EXISTS (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING t.a = 0);
+SELECT b FROM t WHERE NOT EXISTS (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING count(*) > t.a);
+SELECT b FROM t WHERE 0 IN (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING count(*) < t.a);
+SELECT b, (SELECT count(*) FROM t u WHERE u.a = t.a + 2 GROUP BY u.a HAVING count(*) > t.a) FROM t;
+SELECT b, (SELECT c FROM (SELECT count(*) AS c FROM t u WHERE u.a = t.a + 2) q WHERE c > t.a) FROM t;

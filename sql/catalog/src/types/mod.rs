@@ -295,7 +295,7 @@ impl PgType {
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {
         TYPES.iter().chain(OTHERS.values())
     }
-    /// It has a representation here: expressions of `eval` and of DataFusion compute with its values.
+    /// It has a representation here: key plans and DataFusion compute with its values.
     pub fn is_known(self) -> bool {
         !matches!(self, PgType::Other(_) | PgType::Json | PgType::Char) && !self.is_array()
     }
@@ -412,7 +412,7 @@ impl ColumnType {
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
         })
     }
-    /// Expressions of `eval` and of DataFusion compute with values of this type, and keep to its modifier.
+    /// Key plans and DataFusion compute with values of this type, and keep to its modifier.
     pub fn is_known(&self) -> bool {
         let has_modifier = self.type_mod != NO_TYPE_MOD;
         match self.pg_type {

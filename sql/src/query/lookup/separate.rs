@@ -212,14 +212,14 @@ fn is_joinable(
     let output = plan.schema().columns().into_iter().filter(|_| !matches!(question, Question::Value));
     let output: Vec<Column> = output.collect();
     Ok(check_subquery_expr(node, &plan, expr).is_ok()
-        && !has_correlated_having(&plan)?
+        && !filters_aggregate_by_outer(&plan)?
         && plan.rewrite(&mut pulled).is_ok()
         && pulled.can_pull_up
         && names_differ(pulled.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
 /// A condition over an aggregate's row names an outer column. Where that fails, DataFusion 56 gives the count of no rows instead of NULL.
-fn has_correlated_having(plan: &LogicalPlan) -> Result<bool> {
+fn filters_aggregate_by_outer(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| match node {
         LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => {
             filter.input.exists(|below| Ok(matches!(below, LogicalPlan::Aggregate(_))))
