@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import pathlib
 import re
 import statistics
 import subprocess
@@ -39,10 +40,16 @@ def initialise(system, scale):
     return time.monotonic() - started
 
 
-def run(system, workload, mode, clients, seconds):
+def run(system, workload, mode, clients, seconds, scale=1):
+    """`workload` is the name of one of pgbench's scripts, or the texts of scripts with their weights. These read `scale` as `:scale`."""
     before = system.cpu_seconds()
-    options = ["-n", "-b", workload, "-M", mode, "-c", str(clients), "-j", "2", "-T", str(seconds)]
-    out = _run(system, *options)
+    with tempfile.TemporaryDirectory() as folder:
+        scripts = ["-b", workload] if isinstance(workload, str) else ["-s", str(scale)]
+        for at, (text, weight) in enumerate({}.items() if isinstance(workload, str) else workload.items()):
+            path = pathlib.Path(folder, f"{at}.sql")
+            path.write_text(text)
+            scripts += ["-f", f"{path}@{weight}"]
+        out = _run(system, "-n", *scripts, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
     cpu = system.cpu_seconds() - before
     transactions = _number(r"number of transactions actually processed: (\d+)", out)
     failed = _number(r"number of failed transactions: (\d+)", out, 0)
@@ -52,6 +59,15 @@ def run(system, workload, mode, clients, seconds):
         tps=_number(r"tps = ([\d.]+) \(without initial connection time\)", out),
         cpu_us=cpu * 1e6 / transactions,
     )
+
+
+def compare(systems, table, name, wall, rounds, measure):
+    """Adds a line to `table`, of the results of `measure(system)` in turns."""
+    runs = {system.name: [] for system in systems}
+    for system in systems * rounds:
+        runs[system.name].append(measure(system))
+    cpu = " : ".join(f"{statistics.median(run.cpu_us for run in results):.0f}" for results in runs.values())
+    table.line(name, wall, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}")
 
 
 def execute(system, *statements):

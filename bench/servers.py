@@ -41,7 +41,7 @@ def cpu_seconds(root_pids):
     return sum(seconds for pid, seconds in times.items() if belongs(pid))
 
 
-SCHEDULERS = ("balance-leader", "balance-region", "hot-region")
+SCHEDULERS = ("balance-leader", "balance-region", "colocate-leader", "hot-region")
 
 
 class FlareDB:
@@ -170,6 +170,11 @@ class FlareDB:
 
     def cpu_seconds(self):
         return cpu_seconds({p.pid for p in self.processes})
+
+    def peak_bytes(self):
+        """The most resident memory that each node has had."""
+        statuses = (pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in self.processes)
+        return [int(status.split("VmHWM:")[1].split()[0]) << 10 for status in statuses]
 
 
 class SecuredFlareDB(FlareDB):

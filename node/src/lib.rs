@@ -24,6 +24,8 @@
 //! [`StoreThreads`]; the simulator gives both of its own, and the same node runs in virtual time. It knows no SQL.
 
 pub mod address_book;
+pub mod affinity;
+pub mod cpu;
 pub mod drain;
 pub mod eventual;
 pub mod founding;
@@ -51,4 +53,4 @@ pub use node::{Drivers, Node, NodeConfig, StartError};
 pub use pd::{PdClient, heartbeat::DiskSpace};
 pub use public_kv::PublicKv;
 pub use rpc::{CallError, FrameSender, NodeRpc};
-pub use runner::{DiskProbe, StoreRunner, StoreThreads};
+pub use runner::{CpuProbe, DiskProbe, StoreRunner, StoreThreads};

@@ -1,10 +1,10 @@
 //! What the regions led here have to do: requests and bytes a second, and which keys they are about.
 //!
 //! Counted where requests come in, read once a heartbeat. Of the keys a few are remembered, so that a region which is too
-//! busy can be split where its load divides.
+//! busy can be split where its load divides. Short requests also count for the region's [`affinity`].
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -12,10 +12,15 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::{
-    RegionId,
-    wire::{KvRequest, KvResponse, RegionLoad, kv_request::Body as Asked, kv_response::Body as Answered},
+    PD_REGION, RegionId, StoreId, Term,
+    wire::{Affinity, KvRequest, KvResponse, RegionLoad, kv_request::Body as Asked, kv_response::Body as Answered},
 };
 use raftstore::Instant;
+
+use crate::{
+    affinity::{self, Commit, Tally},
+    split_keys::Sample,
+};
 
 /// Load is an average over at least this, and half of it is older: a burst of a second splits nothing.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -27,6 +32,10 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const REGIONS_MAX: usize = 100_000;
 /// Requests of different regions seldom wait for one another.
 const SHARDS: usize = 16;
+/// Short requests a second from which on a region has an affinity.
+const LEAST_REQUESTS_PER_S: u64 = 20;
+/// The same for the timestamps of PD's region. A new PD costs more than a new leader.
+const LEAST_TIMESTAMPS_PER_S: u64 = 200;
 
 #[derive(Default)]
 struct Meter {
@@ -35,14 +44,15 @@ struct Meter {
     counted: RegionLoad,
     average: RegionLoad,
     /// Keys of some late requests, the oldest first.
-    samples: VecDeque<Bytes>,
+    samples: VecDeque<Sample>,
     /// Requests with a key.
     keyed: u64,
+    tally: Tally,
 }
 
 impl Meter {
     /// Remembers one of so many keys, in no order that could be that of the requests.
-    fn sample(&mut self, key: Bytes) {
+    fn sample(&mut self, sample: Sample) {
         let rate = self.average.reads_per_s + self.average.writes_per_s;
         let one_of = (rate * WINDOW.as_secs() / SAMPLES as u64).max(1);
         self.keyed = self.keyed.wrapping_add(1);
@@ -53,18 +63,20 @@ impl Meter {
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }
-        self.samples.push_back(key);
+        self.samples.push_back(sample);
     }
 }
 
 /// The meters of a store.
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
+    /// Regions with an affinity that PD has not heard of.
+    news: Mutex<BTreeSet<RegionId>>,
 }
 
 impl Default for LoadMeter {
     fn default() -> Self {
-        LoadMeter { shards: std::array::from_fn(|_| Mutex::default()) }
+        LoadMeter { shards: std::array::from_fn(|_| Mutex::default()), news: Mutex::default() }
     }
 }
 
@@ -72,24 +84,37 @@ impl Default for LoadMeter {
 pub struct Counted {
     region: RegionId,
     write: bool,
-    key: Option<Bytes>,
+    sample: Option<Sample>,
     bytes: u64,
+    /// The gateway's store, of a short request.
+    gateway: Option<StoreId>,
+    /// Of a prewrite: the primary key, if the transaction has more keys than the request.
+    prewrite: Option<Option<Bytes>>,
 }
 
 impl Counted {
     /// Looks at a request.
     pub fn of(request: &KvRequest) -> Option<Counted> {
-        let region = RegionId(request.header.as_ref()?.region_id);
-        let (write, key) = match request.body.as_ref()? {
-            Asked::Get(r) => (false, r.keys.first()),
-            Asked::LockRows(r) => (false, r.keys.first()),
-            Asked::Scan(r) => (false, r.range.as_ref().map(|r| &r.start_key)),
-            Asked::Prewrite(r) => (true, r.mutations.first().map(|m| &m.key)),
-            Asked::Commit(r) => (true, r.keys.first()),
+        let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
+        let (write, first, is_short) = match body {
+            Asked::Get(r) => (false, r.keys.first(), true),
+            Asked::LockRows(r) => (false, r.keys.first(), true),
+            Asked::Scan(r) => (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty()),
+            Asked::Prewrite(r) => (true, r.mutations.first().map(|m| &m.key), r.spill == 0),
+            Asked::Commit(r) => (true, r.keys.first(), false),
             _ => return None,
         };
-        let bytes = if write { request.encoded_len() as u64 } else { 0 };
-        Some(Counted { region, write, key: key.cloned(), bytes })
+        let prewrite = if let Asked::Prewrite(prewrite) = body { Some(prewrite) } else { None };
+        let last = prewrite.and_then(|r| r.mutations.last()).map(|m| m.key.clone());
+        Some(Counted {
+            region: RegionId(header.region_id),
+            write,
+            // An empty start of a range says nothing about where load is.
+            sample: first.filter(|key| !key.is_empty()).map(|first| Sample { first: first.clone(), last }),
+            bytes: if write { request.encoded_len() as u64 } else { 0 },
+            gateway: is_short.then_some(StoreId(header.caller_store)),
+            prewrite: prewrite.map(|r| (r.txn_size > r.mutations.len() as u64).then(|| r.primary.clone())),
+        })
     }
 }
 
@@ -118,10 +143,34 @@ impl LoadMeter {
             counted.reads_per_s += 1;
             counted.read_bytes_per_s += read_bytes(response) + chunk_bytes as u64;
         }
-        // An empty start of a range says nothing about where load is.
-        if let Some(key) = request.key.filter(|key| !key.is_empty()) {
-            meter.sample(key);
+        if let Some(sample) = request.sample {
+            meter.sample(sample);
         }
+        let commit = request.prewrite.as_ref().map(|primary| primary.as_ref().map_or(Commit::Here, Commit::Spanning));
+        if let Some(gateway) = request.gateway
+            && meter.tally.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
+        {
+            self.news.lock().insert(request.region);
+        }
+    }
+
+    /// PD has given a gateway `count` timestamps.
+    pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
+        let request = affinity::Request { gateway, count: count.into(), commit: None };
+        if self.shard(PD_REGION).lock().entry(PD_REGION).or_default().tally.count(now, &request, LEAST_TIMESTAMPS_PER_S)
+        {
+            self.news.lock().insert(PD_REGION);
+        }
+    }
+
+    /// The regions whose affinity has changed since the last call.
+    pub fn take_news(&self) -> BTreeSet<RegionId> {
+        std::mem::take(&mut self.news.lock())
+    }
+
+    /// The affinity of a region that this store leads in `term`.
+    pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
+        self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
     }
 
     /// A region's load, per second.
@@ -149,8 +198,8 @@ impl LoadMeter {
         (meter.average != RegionLoad::default()).then_some(meter.average)
     }
 
-    /// Keys that the region was asked about lately, the oldest first.
-    pub fn samples(&self, region: RegionId) -> Vec<Bytes> {
+    /// Some late requests of the region, the oldest first.
+    pub fn samples(&self, region: RegionId) -> Vec<Sample> {
         self.shard(region).lock().get(&region).map(|m| m.samples.iter().cloned().collect()).unwrap_or_default()
     }
 }
@@ -206,7 +255,7 @@ mod tests {
             meter.count(at(n as u64), Counted::of(&request).expect("counts"), &KvResponse::default(), 0);
             meter.load(at(n as u64), RegionId(7));
         }
-        let samples = meter.samples(RegionId(7));
+        let samples = Vec::from_iter(meter.samples(RegionId(7)).into_iter().map(|sample| sample.first));
         let since = |key: &Bytes| std::str::from_utf8(&key[1..]).unwrap().parse::<u64>().unwrap();
         let span = since(&samples[SAMPLES - 1]) - since(&samples[0]);
         assert!((3_000..8_000).contains(&span), "{span} ms");

@@ -26,7 +26,8 @@ use raftstore::{
 use tokio::sync::watch;
 
 use crate::{
-    AddressBook, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner, drain,
+    AddressBook, CpuProbe, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner,
+    drain,
     eventual::Eventual,
     founding::{Answers, record},
     frames::{self, Envelopes, Sender},
@@ -113,6 +114,8 @@ pub struct Drivers {
     pub scan: Option<Arc<dyn StoreScan>>,
     /// The disk under the store.
     pub disk: DiskProbe,
+    /// The CPU time of the process.
+    pub cpu: CpuProbe,
 }
 
 /// Why a node did not start.
@@ -283,13 +286,13 @@ impl Node {
             #[cfg(feature = "planted-bugs")]
             planted: self.config.planted,
         };
-        let role = Arc::new(PdRole::new(origin, store.clone(), clock.clone()));
+        let load = Arc::new(LoadMeter::default());
+        let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
         pd.set_local((sender.store, sender.boot_id), role.clone());
         let regions = Arc::new(store.clone());
         let service = kv::Service::new(regions, Arc::new(pd.clone()), clock.clone(), spawn.clone(), scan.clone())
             .with_blocks(self.config.blocks)
             .plant(self.config.client.plant);
-        let load = Arc::new(LoadMeter::default());
         let verifier = Arc::new(Verifier {
             cluster,
             store: store.clone(),
@@ -349,6 +352,7 @@ impl Node {
             book: self.book.clone(),
             clock,
             disk: self.drivers.disk.clone(),
+            cpu: self.drivers.cpu.clone(),
             engine,
             load: running.load.clone(),
             sizes: running.sizes.clone(),

@@ -1,6 +1,6 @@
 //! Who runs the store core: threads in production, events in the simulator.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use raftstore::{
@@ -14,6 +14,9 @@ use crate::DiskSpace;
 
 /// Tells how much room the disk under the store has.
 pub type DiskProbe = Arc<dyn Fn() -> DiskSpace + Send + Sync>;
+
+/// Tells the CPU time of this process so far, divided by the cores that it may use.
+pub type CpuProbe = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Takes the core once its records are on disk, and turns it until the node ends.
 pub trait StoreRunner: Send + Sync + 'static {

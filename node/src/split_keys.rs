@@ -10,7 +10,8 @@
 //! ```
 //!
 //! By load: near the median of sampled keys, if the keys on both sides are nearly as many, of those sampled earlier and of those
-//! sampled later: where rows are appended the middle of today has everything behind it tomorrow.
+//! sampled later: where rows are appended the middle of today has everything behind it tomorrow. A key that many commits span
+//! is no border, because each of them would need two regions.
 
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
@@ -21,6 +22,17 @@ const BORDER_TOLERANCE: u64 = 4;
 const SAMPLES_MIN: usize = 16;
 /// What part of the samples may be on the wrong side of the middle of either half of them.
 const UNEVEN_PART: usize = 6;
+/// At most this part of the sampled commits may span a border.
+const SPANNING_PART: usize = 3;
+
+/// A request that was sampled.
+#[derive(Clone, Debug)]
+pub struct Sample {
+    /// Its first key.
+    pub first: Bytes,
+    /// Its last key, if it is a prewrite.
+    pub last: Option<Bytes>,
+}
 
 /// Cuts a region into parts of like size.
 #[derive(Debug)]
@@ -109,7 +121,14 @@ impl Cutter {
 }
 
 /// Where sampled load (oldest first) divides in two; `None`: it does not, or there are too few samples.
-pub fn by_load(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
+pub fn by_load(range: &KeyRange, samples: &[Sample]) -> Option<Bytes> {
+    let border = middle(range, samples.iter().map(|sample| sample.first.clone()).collect())?;
+    let commits = Vec::from_iter(samples.iter().filter_map(|sample| Some((&sample.first, sample.last.as_ref()?))));
+    let spanning = commits.iter().filter(|(first, last)| **first < border && border <= **last).count();
+    (spanning * SPANNING_PART <= commits.len()).then_some(border)
+}
+
+fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
     samples.retain(|key| range.contains(key));
     let count = samples.len();
     if count < SAMPLES_MIN {
@@ -139,6 +158,16 @@ mod tests {
 
     fn range() -> KeyRange {
         keyspace::keyspace_range(keyspace::SQL_KEYSPACE)
+    }
+
+    #[test]
+    fn a_key_that_commits_span_is_no_border() {
+        let commits = |last: fn(u8) -> u8| {
+            let key = |byte: u8| Bytes::from(vec![byte]);
+            Vec::from_iter((0..64).map(|n| n % 32).map(|n| Sample { first: key(n), last: Some(key(last(n))) }))
+        };
+        assert!(by_load(&KeyRange::default(), &commits(|first| first + 1)).is_some());
+        assert_eq!(by_load(&KeyRange::default(), &commits(|_| 200)), None);
     }
     fn key(table: u32, row: u32) -> Vec<u8> {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
@@ -180,18 +209,18 @@ mod tests {
     fn load_divides_at_the_median_unless_one_key_has_it_all() {
         let samples = |rows: &[u32]| rows.iter().map(|row| Bytes::from(key(100, *row))).collect::<Vec<_>>();
         let even: Vec<_> = (0..64).map(|n| n * 37 % 64).collect();
-        assert_eq!(by_load(&range(), samples(&even)), Some(key(100, 32).into()));
-        assert_eq!(by_load(&range(), samples(&even[..8])), None, "too few");
+        assert_eq!(middle(&range(), samples(&even)), Some(key(100, 32).into()));
+        assert_eq!(middle(&range(), samples(&even[..8])), None, "too few");
         let mut hot = vec![7; 60];
         hot.extend([1, 2, 9, 10]);
-        assert_eq!(by_load(&range(), samples(&hot)), None);
+        assert_eq!(middle(&range(), samples(&hot)), None);
         let appended = |n: u32| if n.is_multiple_of(2) { key(107, n) } else { key(100, n % 16) };
         let wandering: Vec<Bytes> = (0..64).map(|n| key(107, n).into()).collect();
-        assert_eq!(by_load(&range(), wandering), None, "all of it will be behind any key");
+        assert_eq!(middle(&range(), wandering), None, "all of it will be behind any key");
         let both: Vec<Bytes> = (0..64).map(|n| appended(n).into()).collect();
-        assert_eq!(by_load(&range(), both), Some(key(107, 0).into()), "what wanders, from what does not");
+        assert_eq!(middle(&range(), both), Some(key(107, 0).into()), "what wanders, from what does not");
         let other = KeyRange::new(key(200, 0), "");
-        assert_eq!(by_load(&other, samples(&even)), None, "samples of before the last split");
+        assert_eq!(middle(&other, samples(&even)), None, "samples of before the last split");
     }
 
     proptest! {

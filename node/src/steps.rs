@@ -138,7 +138,9 @@ impl Steps {
         let keys = match SplitBy::try_from(step.by) {
             Ok(SplitBy::Keys) => step.keys,
             Ok(SplitBy::Size) => self.keys_by_size(&region, step.ids.len()).await?,
-            Ok(SplitBy::Load) => split_keys::by_load(&region.range, self.load.samples(region.id)).into_iter().collect(),
+            Ok(SplitBy::Load) => {
+                split_keys::by_load(&region.range, &self.load.samples(region.id)).into_iter().collect()
+            }
             Err(_) => return Err(refused("a way to split that this version does not know")),
         };
         if keys.is_empty() {

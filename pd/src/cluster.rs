@@ -47,6 +47,7 @@ struct Report {
     available_bytes: u64,
     boot_id: u64,
     slow_score: u32,
+    cpu_percent: u32,
     stopping: bool,
     room: DiskRoom,
     snapshots: Option<wire::SnapshotCounts>,
@@ -84,6 +85,29 @@ pub struct StoreLook<'a> {
     pub slow: bool,
     /// Its process is about to end.
     pub stopping: bool,
+    /// How busy its process is.
+    pub cpu: Cpu,
+}
+
+/// How busy a store's process is. The gap between the two borders keeps a leader from going back and forth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cpu {
+    /// Below 65 % of its cores: leaders may come for their affinity.
+    Spare,
+    /// Leaders with an affinity neither come nor go.
+    Busy,
+    /// 85 % or more: an affinity keeps no leader here.
+    Overloaded,
+}
+
+impl Cpu {
+    fn of(percent: u32) -> Cpu {
+        match percent {
+            ..65 => Cpu::Spare,
+            65..85 => Cpu::Busy,
+            85.. => Cpu::Overloaded,
+        }
+    }
 }
 
 /// The core.
@@ -174,6 +198,7 @@ impl Cluster {
             available_bytes: status.available_bytes,
             boot_id: status.boot_id,
             slow_score: status.slow_score,
+            cpu_percent: status.cpu_percent,
             stopping: status.stopping,
             room: status.room(),
             snapshots: status.snapshots,
@@ -348,6 +373,7 @@ impl Cluster {
                 silent_ms: self.silent_ms(now, view),
                 boot_id: report.map_or(0, |r| r.boot_id),
                 slow_score: report.map_or(0, |r| r.slow_score),
+                cpu_percent: report.map_or(0, |r| r.cpu_percent),
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.room as i32),
@@ -367,6 +393,7 @@ impl Cluster {
             disk: view.report.as_ref().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
             slow: view.report.as_ref().is_some_and(|r| r.slow_score >= SLOW_FROM),
             stopping: view.report.as_ref().is_some_and(|r| r.stopping),
+            cpu: Cpu::of(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
         })
     }
 

@@ -7,6 +7,7 @@ use proto::wire::{self, StoreState};
 use crate::{
     Cluster, Now,
     checker::{CHECKERS, URGENT},
+    cluster::Cpu,
     operator::{Kind, Plan},
     rules::Rules,
     scheduler::SCHEDULERS,
@@ -20,7 +21,7 @@ use crate::{
 pub struct Sight {
     revision: u64,
     settled: bool,
-    stores: Vec<(wire::Store, StoreState, [bool; 4])>,
+    stores: Vec<(wire::Store, StoreState, Cpu, [bool; 4])>,
     disabled: BTreeSet<String>,
 }
 
@@ -32,7 +33,7 @@ impl Sight {
             revision: cluster.revision(),
             settled: cluster.has_settled(now),
             stores: stores
-                .map(|s| (s.record.clone(), s.state, [s.live, is_full(s.disk), s.slow, s.stopping]))
+                .map(|s| (s.record.clone(), s.state, s.cpu, [s.live, is_full(s.disk), s.slow, s.stopping]))
                 .collect(),
             disabled: rules.disabled.clone(),
         }

@@ -9,9 +9,10 @@ use proto::{Region, RegionId, StoreId, wire::StoreState};
 
 use crate::{
     Cluster, Now,
-    cluster::RegionView,
+    cluster::{Cpu, RegionView},
     operator::{Operators, Plan},
     rules::Rules,
+    scheduler::colocate_leader,
 };
 
 /// What an empty region weighs: its log, its snapshots, its share of attention.
@@ -36,6 +37,8 @@ pub struct Site {
     pub slow: bool,
     /// Its process is about to end.
     pub stopping: bool,
+    /// How busy its process is.
+    pub cpu: Cpu,
     /// Values of the labels that replicas are spread over; `None` where it has none.
     pub labels: Vec<Option<String>>,
     /// Replicas on it.
@@ -104,6 +107,7 @@ impl<'a> Survey<'a> {
                     full: is_full(look.disk),
                     slow: look.slow,
                     stopping: look.stopping,
+                    cpu: look.cpu,
                     labels: rules.spread_over.iter().map(|l| look.record.labels.get(l).cloned()).collect(),
                     replicas: 0,
                     weight: 0,
@@ -192,6 +196,27 @@ impl<'a> Survey<'a> {
             && view.is_settled()
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store))
+    }
+    /// The store that should lead the region by its affinity: that of its gateway, or else the one that leads most of its commits' primary keys.
+    pub fn home(&self, view: &RegionView) -> Option<StoreId> {
+        let affinity = view.affinity.as_ref()?;
+        if affinity.gateway_store != 0 {
+            return Some(StoreId(affinity.gateway_store));
+        }
+        let leader = |key: &bytes::Bytes| Some(self.cluster.region_of(key)?.leader?.store);
+        let leaders = Vec::from_iter(affinity.primaries.iter().filter_map(leader));
+        let leads_most =
+            |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 3 >= leaders.len() * 2;
+        leaders.iter().find(leads_most).copied()
+    }
+    /// Whether the region's affinity keeps its leader where it is, or is about to move it. Balancing then leaves the region alone.
+    pub fn is_bound(&self, view: &RegionView) -> bool {
+        let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
+        let holds = match view.is_led_by(home.store) {
+            true => home.cpu != Cpu::Overloaded,
+            false => home.cpu == Cpu::Spare && home.takes_leaders() && view.is_on(home.store),
+        };
+        holds && !self.rules.disabled.contains(colocate_leader::RULE)
     }
     /// Whether one more plan fits the limits.
     pub fn has_room(&self, plan: &Plan) -> bool {

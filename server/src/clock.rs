@@ -37,6 +37,15 @@ impl kv::Clock for SystemClock {
     }
 }
 
+/// The CPU time of this process for each core. A container's quota counts as the number of cores.
+pub fn cpu_probe() -> node::CpuProbe {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u32;
+    std::sync::Arc::new(move || {
+        let used = clock_gettime(ClockId::ProcessCPUTime);
+        Duration::new(used.tv_sec as u64, used.tv_nsec as u32) / cores
+    })
+}
+
 /// Background tasks of this node on the tokio runtime; dropped with it.
 #[derive(Clone, Debug, Default)]
 pub struct Tasks(TaskTracker);

@@ -25,6 +25,9 @@
 //!
 //! Every connection waits in its port's [`lobby`] until [`tls`] or a login has shown who the client is.
 
+// A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
+#![recursion_limit = "256"]
+
 pub mod backup;
 pub mod cli;
 pub mod clock;

@@ -29,7 +29,7 @@ use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
 use crate::{
-    clock::{SystemClock, Tasks},
+    clock::{SystemClock, Tasks, cpu_probe},
     config::NodeSettings,
     data_dir::DataDir,
     http, lobby,
@@ -130,6 +130,7 @@ impl Server {
             spawn: Arc::new(tasks.clone()),
             scan: Some(Arc::new(RowScan::default())),
             disk,
+            cpu: cpu_probe(),
         };
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);

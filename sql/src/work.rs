@@ -82,7 +82,7 @@ impl Work<'_> {
         let Some(links) = &self.links else { return Ok(()) };
         let Work { reader, now_us, settings, plant, .. } = self;
         let integrity = Integrity { reader, links, now_us: *now_us, settings, plant: *plant, statements };
-        integrity.settle(table, pairs()).await
+        Box::pin(integrity.settle(table, pairs())).await
     }
     /// The same for new rows of which more are to come, in the same statement; with `None` all have come.
     pub async fn settle_some(&self, table: &Table, rows: Option<&[Vec<Datum>]>, later: &mut Later) -> SqlResult<()> {

@@ -77,7 +77,7 @@ impl Client {
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
             let request = GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.passed() };
             let near = match std::mem::take(&mut ask_near) {
-                true => self.ask_own(&route, Body::Get(request.clone()), deadline).await,
+                true => Box::pin(self.ask_own(&route, Body::Get(request.clone()), deadline)).await,
                 false => None,
             };
             let reply = match near {
@@ -98,7 +98,7 @@ impl Client {
                     rest.drain(..inside);
                     ask_near = from == Source::Nearest;
                 }
-                Err(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Err(Refusal::Locked(lock)) => Box::pin(self.clear_lock(&lock, &mut wait, deadline)).await?,
                 Err(refusal) => return Err(unexpected(refusal)),
             }
         }

@@ -199,7 +199,7 @@ impl Txn {
             }
             None => Err(wrong_answer("row lock")),
             Some(Refusal::Locked(lock)) => {
-                client.clear_lock(&lock, &mut waits.locks, waits.deadline).await?;
+                Box::pin(client.clear_lock(&lock, &mut waits.locks, waits.deadline)).await?;
                 Ok(Vec::new())
             }
             Some(refusal) => Err(unexpected(refusal)),

@@ -31,7 +31,7 @@ pub struct ScanOptions {
     pub limit: u64,
     /// From the end of the range to its start.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Leave the values out. With a push-down, pages have no chunk: the scan only builds column blocks.
     pub keys_only: bool,
     /// Rows go through the store-side half of the scan, which reads this; pages then bring a chunk, not rows.
     pub pushdown: Option<Bytes>,

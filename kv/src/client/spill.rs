@@ -178,7 +178,7 @@ impl Txn {
             self.rollback();
             return Err(Error::Aborted);
         }
-        if full { self.spill().await } else { Ok(()) }
+        if full { Box::pin(self.spill()).await } else { Ok(()) }
     }
 
     /// Rows whose locks in memory were given up for written ones must have been locked without a gap until then; see
@@ -194,7 +194,7 @@ impl Txn {
         if held()? <= limit {
             return Ok(());
         }
-        self.spill().await?;
+        Box::pin(self.spill()).await?;
         match held()? > limit {
             true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows"))),
             false => Ok(()),

@@ -524,7 +524,7 @@ impl Txn {
     /// transaction without writes: its start). Whatever the result, the transaction has ended.
     pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
         if self.has_spilled() {
-            self.spill().await?;
+            Box::pin(self.spill()).await?;
         }
         let (mutations, locks, guarded, mut spans, spilled) = {
             let mut state = self.inner.state.lock();
@@ -541,7 +541,7 @@ impl Txn {
         if let Some(spilled) = spilled {
             let ending = Ending { txn: self, locks };
             let (_, proven) = ending.sort(mutations, &guarded);
-            return self.commit_spilled(&spilled, proven, spans, options).await;
+            return Box::pin(self.commit_spilled(&spilled, proven, spans, options)).await;
         }
         if locks.is_empty() && guarded.is_empty() {
             return match mutations.is_empty() {
@@ -557,8 +557,7 @@ impl Txn {
         if mutations.is_empty() {
             return match proven.is_empty() {
                 true => Ok(self.inner.start_ts),
-                false => client
-                    .check_rows(self.inner.start_ts, proven, client.deadline())
+                false => Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline()))
                     .await
                     .map(|()| self.inner.start_ts),
             };
@@ -598,7 +597,7 @@ impl Txn {
         let max_commit_ts = options.max_commit_ts;
         let spilled = false;
         let job = CommitJob { client, start_ts, floor, max_commit_ts, ttl, mutations, proven, reads, known, spilled };
-        commit::run(job).await
+        Box::pin(commit::run(job)).await
     }
 
     /// Of locks that are written now, from `start_ts`.

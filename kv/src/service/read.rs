@@ -114,11 +114,13 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(scan_refused(refused));
         }
-        Ok(match watch.map_or(Ok(None), |watch| self.block_page(&watch, &snapshot, &range, &request)) {
+        let page = match watch.map_or(Ok(None), |watch| self.block_page(&watch, &snapshot, &range, &request)) {
             Ok(Some(page)) => page,
-            Ok(None) => self.page(&snapshot, &range, &request),
+            // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
+            Ok(None) | Err(Fault::Pushdown(_)) => self.page(&snapshot, &range, &request),
             Err(fault) => scan_refused(fault.into()),
-        })
+        };
+        Ok(Reply { chunk: page.chunk.filter(|_| !request.keys_only), ..page })
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {

@@ -275,6 +275,7 @@ impl PdClient {
                 cluster_id: self.inner.cluster.0,
                 protocol_version: PROTOCOL_VERSION,
                 deadline_ms: limit.as_millis() as u64,
+                caller_store: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
                 ..RequestHeader::default()
             };
             let request = PdRequest { header: Some(header), body: Some(body.clone()) };

@@ -26,7 +26,10 @@ use raftstore::{Instant, ReplicaStatus, Role, StoreHandle, engine::Engine};
 use tokio::sync::watch;
 
 use super::PdClient;
-use crate::{AddressBook, DiskProbe, Membership, gc::OldVersions, load::LoadMeter, measure::Sizes, steps::Steps};
+use crate::{
+    AddressBook, CpuProbe, DiskProbe, Membership, cpu::CpuMeter, gc::OldVersions, load::LoadMeter, measure::Sizes,
+    steps::Steps,
+};
 
 /// How often the store looks for changes worth a report.
 const POLL: Duration = Duration::from_millis(200);
@@ -61,12 +64,14 @@ struct Told {
     applied: LogIndex,
     /// Peers that follow closely: PD waits for learners to.
     following: Vec<PeerId>,
+    /// The region's affinity has changed since.
+    is_outdated: bool,
 }
 
 impl Told {
     /// What is worth a report at once.
-    fn matters(&self) -> (Epoch, Term, &[PeerId]) {
-        (self.epoch, self.term, &self.following)
+    fn matters(&self) -> (Epoch, Term, &[PeerId], bool) {
+        (self.epoch, self.term, &self.following, self.is_outdated)
     }
 }
 
@@ -134,10 +139,18 @@ fn told(replica: &ReplicaStatus) -> Told {
         term: replica.view.term,
         applied: replica.applied,
         following: replica.progress.iter().filter(close).map(|p| p.peer).collect(),
+        is_outdated: false,
     }
 }
 
 impl Reporter {
+    /// The region is due, though its replica looks as before.
+    fn outdate(&mut self, region: RegionId) {
+        if let Some(told) = self.reported.get_mut(&region) {
+            (told.is_outdated, self.settled) = (true, None);
+        }
+    }
+
     fn due<'a>(&self, now: Instant, look: &'a Look) -> Option<Due<'a>> {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
         let (beat, changes) = (over(self.last, BEAT), look.changes);
@@ -203,6 +216,8 @@ pub struct Heartbeat {
     pub clock: Arc<dyn Clock>,
     /// The disk.
     pub disk: DiskProbe,
+    /// The CPU.
+    pub cpu: CpuProbe,
     /// The state, to measure regions.
     pub engine: Arc<dyn Engine>,
     /// What regions have to do.
@@ -223,7 +238,7 @@ impl Heartbeat {
     /// Reports until the node stops.
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
-        let (mut reporter, mut trouble) = (Reporter::default(), String::new());
+        let (mut reporter, mut trouble, mut cpu) = (Reporter::default(), String::new(), CpuMeter::default());
         let (mut look, mut fitness, mut measuring, mut soon) = (Look::default(), self.fitness(), true, 0);
         loop {
             let seen = look.changes;
@@ -233,12 +248,13 @@ impl Heartbeat {
             if std::mem::replace(&mut fitness, self.fitness()) != fitness {
                 reporter.last = None;
             }
+            self.load.take_news().into_iter().for_each(|region| reporter.outdate(region));
             if let Some(due) = reporter.due(now, &look) {
                 if measuring {
                     let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
                     measuring = self.sizes.round(&self.store, &*self.engine, &serving);
                 }
-                let request = self.request(now, &due, &look.replicas);
+                let request = self.request(now, &due, &look.replicas, cpu.percent(now, (self.cpu)()));
                 let (asked, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
                 let said = match &answer {
                     Ok(answer) => answer.refusal.clone(),
@@ -293,7 +309,7 @@ impl Heartbeat {
         (self.stopping.load(Ordering::Relaxed), self.store.disk_room())
     }
 
-    fn request(&self, now: Instant, due: &Due<'_>, replicas: &[ReplicaStatus]) -> HeartbeatRequest {
+    fn request(&self, now: Instant, due: &Due<'_>, replicas: &[ReplicaStatus], cpu_percent: u32) -> HeartbeatRequest {
         let disk = (self.disk)();
         let status = StoreStatus {
             store: Some(self.record.clone()),
@@ -306,6 +322,7 @@ impl Heartbeat {
             snapshots: Some(self.snapshots()),
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,
+            cpu_percent,
             ..StoreStatus::default()
         };
         HeartbeatRequest {
@@ -424,6 +441,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &Sizes, load: &LoadMeter, n
         progress: if leads { progress.collect() } else { vec![] },
         load: if leads { load.load(now, view.region.id) } else { None },
         approximate_keys: size.keys,
+        affinity: if leads { load.affinity(now, view.region.id, view.term) } else { None },
     }
 }
 
@@ -492,6 +510,9 @@ mod tests {
         assert_eq!(report(&mut r, 2600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)), "1 is led no more");
         assert_eq!(report(&mut r, 3600, 8, &[replica(2, 6, 5)]), Some((false, vec![], false)), "a beat without news");
         assert_eq!(report(&mut r, 3800, 8, &[replica(2, 6, 5)]), None);
+        r.outdate(RegionId(2));
+        assert_eq!(report(&mut r, 4000, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new affinity");
+        assert_eq!(report(&mut r, 4200, 8, &[replica(2, 6, 5)]), None);
         assert_eq!(report(&mut r, 32_600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)));
     }
 }

@@ -14,21 +14,24 @@ use kv::{Clock, deadlock::Detector};
 use parking_lot::{Mutex, RwLock};
 use pd::{Answer, MetaError, Now, Service, Settings};
 use proto::{
-    ClusterId, PD_REGION, Region, Timestamp,
+    ClusterId, PD_REGION, Region, StoreId, Timestamp,
     wire::{
         self, HeartbeatRequest, HeartbeatResponse, PdRequest, PdResponse, RegionError, pd_request::Body,
         pd_response::Body as Out,
     },
 };
-use raftstore::{Leadership, ReplicaView, StoreHandle};
+use raftstore::{Instant, Leadership, ReplicaView, StoreHandle};
 use tokio::sync::watch;
 
 use super::region_one::RegionOne;
+use crate::load::LoadMeter;
 
 /// How often a PD that leads looks after its timestamp window: a few times within [`pd::tso::REFRESH_BELOW_MS`].
 const TICK: Duration = Duration::from_millis(250);
 /// Between attempts to take office while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
+/// A PD that has taken over from another one has no affinity for so long. Each new PD starts the timers of GC and merges again.
+const STAYS_FOR: Duration = Duration::from_secs(600);
 /// The longest a call may wait for something to happen; callers ask again.
 pub const MAX_WAIT_MS: u64 = 10_000;
 
@@ -58,6 +61,9 @@ pub struct PdRole {
     running: RwLock<Option<Arc<Service>>>,
     /// Who waits for whom on all stores. Every PD hears it anew.
     deadlocks: Mutex<Detector>,
+    load: Arc<LoadMeter>,
+    /// When this node last saw another node as PD.
+    other_pd_seen: Mutex<Option<Instant>>,
 }
 
 /// Both clocks of this node, as PD's cores take them.
@@ -67,9 +73,10 @@ pub fn now(clock: &dyn Clock) -> Now {
 
 impl PdRole {
     /// The role over this node's store. Inactive until [`PdRole::run`].
-    pub fn new(origin: Origin, store: StoreHandle, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(origin: Origin, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
         let leadership = store.watch(PD_REGION);
-        PdRole { origin, store, clock, leadership, running: RwLock::new(None), deadlocks: Mutex::default() }
+        let (running, deadlocks, other_pd_seen) = Default::default();
+        PdRole { origin, store, clock, leadership, running, deadlocks, load, other_pd_seen }
     }
 
     /// Whether this node is PD, as far as it knows.
@@ -101,7 +108,11 @@ impl PdRole {
             let now = *leadership.borrow_and_update();
             self.follow(now).await;
             let next = std::pin::pin!(leadership.changed());
-            match select(next, self.clock.sleep(self.pause(now))).await {
+            let woken = select(next, self.clock.sleep(self.pause(now))).await;
+            if now.leader.is_some_and(|leader| leader.store != self.store.store()) {
+                *self.other_pd_seen.lock() = Some(self.clock.now());
+            }
+            match woken {
                 Either::Left((Err(_), _)) => return self.resign("the store stopped"),
                 Either::Left((Ok(()), _)) => {}
                 Either::Right(_) => self.tick().await,
@@ -177,7 +188,16 @@ impl PdRole {
 
     /// `count` timestamps if this node is PD and nothing has to be waited for; the last of them.
     pub fn try_timestamps(&self, count: u32) -> Option<Timestamp> {
-        self.running.read().as_ref()?.try_timestamps(now(&*self.clock), count)
+        let last = self.running.read().as_ref()?.try_timestamps(now(&*self.clock), count)?;
+        self.count_timestamps(self.store.store(), count);
+        Some(last)
+    }
+
+    fn count_timestamps(&self, gateway: StoreId, count: u32) {
+        let now = self.clock.now();
+        if self.other_pd_seen.lock().is_none_or(|seen| now.since(seen) >= STAYS_FOR) {
+            self.load.count_timestamps(now, gateway, count);
+        }
     }
 
     /// "Not here", and where perhaps.
@@ -199,6 +219,9 @@ impl PdRole {
         };
         let until = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
         let Some(service) = self.running.read().clone() else { return error(self.not_pd()) };
+        if let (Some(header), Some(Body::Timestamp(asked))) = (&request.header, &request.body) {
+            self.count_timestamps(StoreId(header.caller_store), asked.count);
+        }
         let request = match request.body {
             Some(Body::ReportWaits(report)) => return self.waits_reported(report),
             body => PdRequest { body, ..request },

@@ -211,6 +211,7 @@ impl Host {
             spawn: tasks.clone(),
             scan: None,
             disk: probe,
+            cpu: Arc::new(Default::default),
         };
         let node = Node::open(config, drivers).expect("the disk opens");
         net.0.write().nodes.insert(address.into(), node.clone());

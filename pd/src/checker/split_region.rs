@@ -1,4 +1,6 @@
 //! A region that is too large, or has too much to do, is split. The store that leads it finds the keys.
+//!
+//! Load splits no region that its affinity binds to a store: both halves would stay there.
 
 use proto::PD_REGION;
 
@@ -24,7 +26,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let parts = bytes.div_ceil(half).clamp(2, PARTS_MAX);
         let reason = format!("{bytes} bytes, at most {}: {parts} parts", rules.split_bytes);
         (SplitBy::Size(parts as u32), reason)
-    } else if load > rules.split_load {
+    } else if load > rules.split_load && !survey.is_bound(view) {
         (SplitBy::Load, format!("load {load}, at most {}", rules.split_load))
     } else {
         return None;

@@ -83,6 +83,8 @@ pub struct RegionView {
     pub load: Load,
     /// What the one before it had to do, and since when (monotonic, ms) it is another one.
     pub load_before: (Load, u64),
+    /// What its short requests are tied to. A new leader inherits it until it has counted by itself.
+    pub affinity: Option<wire::Affinity>,
 }
 
 impl RegionView {
@@ -99,6 +101,7 @@ impl RegionView {
             progress: Vec::new(),
             load: Load::default(),
             load_before: (Load::default(), 0),
+            affinity: None,
         }
     }
 
@@ -114,6 +117,9 @@ impl RegionView {
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };
+        if self.affinity.is_none() && now.monotonic_ms.saturating_sub(self.load_before.1) < LOAD_IS_KNOWN_AFTER_MS {
+            self.affinity.clone_from(&old.affinity);
+        }
     }
 
     /// Whether planners see the same in both: how far its log is matters only as far as peers lag behind it.
@@ -122,6 +128,7 @@ impl RegionView {
         let rest = |v: &RegionView| (v.approximate_bytes, v.approximate_keys, v.term, v.leader, v.load.score());
         self.region == other.region
             && rest(self) == rest(other)
+            && self.affinity == other.affinity
             && follows(self) == follows(other)
             && self.progress.iter().map(|p| (p.peer, p.active)).eq(other.progress.iter().map(|p| (p.peer, p.active)))
     }
@@ -197,6 +204,7 @@ impl TryFrom<RegionStatus> for RegionView {
                 write_bytes: load.write_bytes_per_s,
             },
             load_before: (Load::default(), 0),
+            affinity: s.affinity,
         })
     }
 }
@@ -230,6 +238,7 @@ impl From<&RegionView> for RegionStatus {
             progress: v.progress.iter().map(progress).collect(),
             load: (v.load != Load::default()).then(|| (&v.load).into()),
             approximate_keys: v.approximate_keys,
+            affinity: v.affinity.clone(),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Planning, with a cluster that does as it is told.
 //!
 //! ```text
-//! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [slow|stopping|full=yes]   registers and reports
+//! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [cpu=PERCENT] [slow|stopping|full=yes]   registers and reports
 //! silent ID                                                                  reports no more
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
+//!        [gateway=STORE] [primaries=KEY,…]                                   its affinity
 //! at MS                                   that much later; all but silent stores report again
 //! plan                                    what would be planned now
 //! round                                   plans, admits, and says what
@@ -39,7 +40,7 @@ pub(super) struct PlanScript {
     rules: Rules,
     now: Now,
     silent: BTreeSet<u64>,
-    disks: Vec<(u64, u64, [bool; 3])>,
+    disks: Vec<(u64, [u64; 2], [bool; 3])>,
     next_id: u64,
 }
 
@@ -69,13 +70,14 @@ fn say(plan: &Plan) -> String {
 
 impl PlanScript {
     fn report(&mut self) {
-        for &(id, free, [slow, stopping, full]) in &self.disks {
+        for &(id, [free, cpu], [slow, stopping, full]) in &self.disks {
             let status = StoreStatus {
                 store: Some(wire::Store { id, ..wire::Store::default() }),
                 capacity_bytes: 1_000,
                 available_bytes: free * 10,
                 slow_score: if slow { 100 } else { 0 },
                 stopping,
+                cpu_percent: cpu as u32,
                 room: i32::from(full),
                 ..StoreStatus::default()
             };
@@ -212,8 +214,12 @@ impl PlanScript {
             active: !dead.contains(&p.store.0),
             needs_snapshot: false,
         });
+        let keys = args.take_key("primaries").into_iter().flat_map(|keys| keys.split(','));
+        let primaries = Vec::from_iter(keys.map(|key| key.to_owned().into()));
+        let affinity = wire::Affinity { gateway_store: number(args, "gateway")?.unwrap_or(0), primaries };
         let view = RegionView {
             leader,
+            affinity: (affinity != wire::Affinity::default()).then_some(affinity),
             term: Term(5),
             applied_index: COMMITTED,
             committed_index: COMMITTED,
@@ -242,7 +248,7 @@ impl PlanScript {
         let unfit = ["slow", "stopping", "full"].map(|why| args.take_key(why).is_some());
         self.cluster.put_store(wire::Store { id, labels, state: state as i32, ..wire::Store::default() });
         self.disks.retain(|d| d.0 != id);
-        self.disks.push((id, free, unfit));
+        self.disks.push((id, [free, number(args, "cpu")?.unwrap_or(0)], unfit));
         self.report();
         Ok(String::new())
     }

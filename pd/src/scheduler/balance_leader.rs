@@ -1,5 +1,5 @@
 //! Leaderships move from stores that lead many regions to stores that lead few, the idle regions first; a busy one never to
-//! a store that has more to do already.
+//! a store that has more to do already. A region that its affinity binds to a store stays (`colocate_leader`).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
         return plans;
     }
     let mut led = Led::new();
-    for view in survey.cluster.views().filter(|v| survey.is_movable(v)) {
+    for view in survey.cluster.views().filter(|v| survey.is_movable(v) && !survey.is_bound(v)) {
         if let Some(leader) = view.leader {
             led.entry(leader.store).or_default().push(view);
         }

@@ -1,5 +1,5 @@
 //! Leaderships of busy regions move from busy stores to idle ones. A region that is too busy for any store is split
-//! (`checker::split_region`).
+//! (`checker::split_region`). A region that its affinity binds to a store stays (`colocate_leader`).
 
 use crate::{
     cluster::RegionView,
@@ -18,7 +18,7 @@ const MOVES: usize = 2;
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
-    let views: Vec<_> = survey.cluster.views().filter(|v| survey.is_movable(v)).collect();
+    let views: Vec<_> = survey.cluster.views().filter(|v| survey.is_movable(v) && !survey.is_bound(v)).collect();
     while plans.len() + under_way < MOVES
         && let Some(plan) = one(&survey, &views, &taken)
     {

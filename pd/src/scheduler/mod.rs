@@ -2,6 +2,7 @@
 
 pub mod balance_leader;
 pub mod balance_region;
+pub mod colocate_leader;
 pub mod evict_leader;
 pub mod hot_region;
 
@@ -28,6 +29,11 @@ pub const SCHEDULERS: &[Scheduler] = &[
         name: "balance-region",
         does: "moves replicas from the fullest stores to the emptiest",
         plan: balance_region::plan,
+    },
+    Scheduler {
+        name: colocate_leader::RULE,
+        does: "moves leaderships to the gateway that uses them, and to the regions that they commit with",
+        plan: colocate_leader::plan,
     },
     Scheduler {
         name: "hot-region",

@@ -276,7 +276,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 Step::Empty => say.message(EmptyQueryResponse::new()),
                 Step::CopyIn(format) => {
                     say.copy_response(true, format);
-                    self.copy_in().await?;
+                    Box::pin(self.copy_in()).await?;
                 }
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {

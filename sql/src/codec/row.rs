@@ -110,17 +110,31 @@ enum Payload {
     Bytes(Bytes),
 }
 
+/// A row's value, to be decoded.
+#[derive(Clone, Copy)]
+pub enum Stored<'a> {
+    /// Fields with a length share its buffer.
+    Shared(&'a Bytes),
+    /// Fields with a length are copied, when they are wanted.
+    Lent(&'a [u8]),
+}
+
 /// Reads a value's fields one after another.
 pub struct Fields<'a> {
-    value: &'a Bytes,
+    value: &'a [u8],
+    buffer: Option<&'a Bytes>,
     at: usize,
 }
 
 impl<'a> Fields<'a> {
     /// XX001 for a version this build does not know.
-    pub fn new(value: &'a Bytes) -> SqlResult<Self> {
+    pub fn new(stored: Stored<'a>) -> SqlResult<Self> {
+        let (value, buffer) = match stored {
+            Stored::Shared(buffer) => (&buffer[..], Some(buffer)),
+            Stored::Lent(value) => (value, None),
+        };
         match value.first() {
-            Some(&VERSION) => Ok(Fields { value, at: 1 }),
+            Some(&VERSION) => Ok(Fields { value, buffer, at: 1 }),
             Some(other) => Err(corrupt(&format!("its format is {other}, this build knows {VERSION}"))),
             None => Err(corrupt("it is empty")),
         }
@@ -160,7 +174,10 @@ impl<'a> Fields<'a> {
             FIXED_32 => Payload::Fixed32(self.value[self.take(4)?].try_into().expect("four bytes")),
             LENGTH => {
                 let len = self.length()?;
-                Payload::Bytes(self.value.slice(self.take(len)?))
+                let field = &self.value[self.take(len)?];
+                Payload::Bytes(
+                    self.buffer.map_or_else(|| Bytes::copy_from_slice(field), |buffer| buffer.slice_ref(field)),
+                )
             }
             other => return Err(corrupt(&format!("it has a field of kind {other}"))),
         })
@@ -185,7 +202,7 @@ impl<'a> Fields<'a> {
             _ => Err(corrupt(&format!("column {} has no bytes", header.column_id))),
         }
     }
-    /// The field as a value of `pg_type`; text and bytea share the row's buffer.
+    /// The field as a value of `pg_type`; see [`Stored`] for text and bytea.
     pub fn datum(&mut self, header: &Header, pg_type: PgType) -> SqlResult<Datum> {
         let wrong = || corrupt(&format!("column {} is no {}", header.column_id, pg_type.sql_name()));
         let payload = self.payload(header)?;
@@ -260,7 +277,7 @@ mod tests {
         row.iter().for_each(|(id, _, datum)| push(*id, datum, &mut out));
         push(901, &Datum::Null, &mut out);
         let value = out.freeze();
-        let mut fields = Fields::new(&value).unwrap();
+        let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let header = fields.next_header().unwrap().unwrap();
             assert_eq!(header.column_id, id);
@@ -274,7 +291,7 @@ mod tests {
         fn random_bytes_never_panic(mut bytes: Vec<u8>, kind in 0usize..20) {
             bytes.insert(0, VERSION);
             let value = Bytes::from(bytes);
-            let mut fields = Fields::new(&value).unwrap();
+            let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
             while let Ok(Some(header)) = fields.next_header() {
                 if fields.datum(&header, catalog::types::TYPES[kind].pg_type).is_err() {
                     break;

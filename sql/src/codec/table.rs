@@ -11,7 +11,7 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
 use super::{
     key::{self, KeyColumn},
-    row,
+    row::{self, Stored},
 };
 
 /// A column as the codec sees it.
@@ -118,12 +118,18 @@ impl TableCodec {
     /// The whole row.
     pub fn decode(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
-        self.decode_into(key, value, None, &mut row)?;
+        self.decode_into(key, Stored::Shared(value), None, &mut row)?;
         Ok(row)
     }
 
     /// Decodes into `row` (one datum for each column of the table, NULL before); columns that `wanted` leaves out stay as they are.
-    pub fn decode_into(&self, key: &[u8], value: &Bytes, wanted: Option<&[bool]>, row: &mut [Datum]) -> SqlResult<()> {
+    pub fn decode_into(
+        &self,
+        key: &[u8],
+        value: Stored<'_>,
+        wanted: Option<&[bool]>,
+        row: &mut [Datum],
+    ) -> SqlResult<()> {
         let is_wanted = |at: usize| wanted.is_none_or(|wanted| wanted[at]);
         if self.key.iter().any(|(at, _)| is_wanted(*at)) {
             self.decode_key_into(key, is_wanted, row)?;
@@ -195,7 +201,7 @@ pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
 
 /// The reverse of [`alone`].
 fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
-    let mut fields = row::Fields::new(row)?;
+    let mut fields = row::Fields::new(Stored::Shared(row))?;
     match fields.next_header()? {
         Some(header) if column_type.is_opaque() => fields.opaque(&header),
         Some(header) => fields.datum(&header, column_type.pg_type),

@@ -23,7 +23,7 @@ use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
-    codec::{Entry, IndexCodec, TableCodec},
+    codec::{Entry, IndexCodec, TableCodec, row::Stored},
     dml::Target,
     gateway::Gateway,
     query::scan::bounds::prefix_end,
@@ -133,7 +133,7 @@ impl Reading {
             for (key, value) in page.rows {
                 // A NULL has no field that would take the place of the row's before.
                 self.row.fill(Datum::Null);
-                self.rows.decode_into(&key, &value, Some(&self.wanted), &mut self.row)?;
+                self.rows.decode_into(&key, Stored::Shared(&value), Some(&self.wanted), &mut self.row)?;
                 for entry in self.index.entries(&self.row, &key)? {
                     entries.push(&entry.key, &entry.value);
                 }

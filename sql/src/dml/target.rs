@@ -89,7 +89,7 @@ impl Target {
         }
         self.check_new(txn, &keys, rows, certainty).await?;
         if !self.indexes.is_empty() {
-            self.insert_entries(txn, keys.iter().zip(rows), certainty, &[]).await?;
+            Box::pin(self.insert_entries(txn, keys.iter().zip(rows), certainty, &[])).await?;
         }
         for (at, (key, row)) in keys.into_iter().zip(rows).enumerate() {
             let value = self.codec.value(row)?;
@@ -130,7 +130,7 @@ impl Target {
             self.make_room_at(txn, at).await?;
         }
         if !self.indexes.is_empty() {
-            self.move_entries(txn, changes, certainty, plant).await?;
+            Box::pin(self.move_entries(txn, changes, certainty, plant)).await?;
         }
         self.make_room(txn).await
     }

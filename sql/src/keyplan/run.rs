@@ -17,7 +17,7 @@ use super::{
     by_index::{self, IndexRead},
 };
 use crate::{
-    codec::TableCodec,
+    codec::{TableCodec, row::Stored},
     counters::Counter,
     dml::{Pair, Projection, Target, target::Change},
     query::scan::bounds::Spans,
@@ -121,7 +121,7 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
 /// Appends the projection of a stored row, if the filter lets it through.
 pub fn project(plan: &ReadPlan, key: &[u8], value: &Bytes, env: &Env<'_>, out: &mut Rows) -> SqlResult<()> {
     let mut row = vec![Datum::Null; plan.wanted.len()];
-    plan.target.codec.decode_into(key, value, Some(&plan.wanted), &mut row)?;
+    plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
     let env = Env { row: &row, ..*env };
     if passes(&plan.selection, &env)? {
         plan.projection.eval(&env, &mut out.datums)?;

@@ -23,7 +23,7 @@ use super::{
     run::Slot,
     scan::{RegionTable, rows::RowShape, schema_of},
 };
-use crate::statistics::TableStatistics;
+use crate::{codec::row::Stored, statistics::TableStatistics};
 
 /// The share of rows that pass a condition of which nothing is known. PostgreSQL guesses the same for an inequality.
 const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
@@ -75,7 +75,7 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
             return Some(Arc::clone(known));
         }
         let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
-        statistics.sample.rows().try_for_each(|(key, value)| builder.push_lent(key, value)).ok()?;
+        statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, Stored::Lent(value))).ok()?;
         let values = Arc::clone(builder.finish().ok()?.column(0));
         statistics.decoded.lock().insert(key, Arc::clone(&values));
         Some(values)

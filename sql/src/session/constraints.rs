@@ -69,8 +69,8 @@ impl Session {
         let integrity =
             Integrity { reader: &reader, links: &links, now_us, settings: &settings, plant, statements: None };
         match all {
-            true => guarded(self, integrity.check_all()).await,
-            false => guarded(self, integrity.check_due()).await,
+            true => guarded(self, Box::pin(integrity.check_all())).await,
+            false => guarded(self, Box::pin(integrity.check_due())).await,
         }
     }
 }

@@ -54,7 +54,8 @@ impl Session {
                 false => self.planned(&prepared.plan, &params).await?,
             };
             if explain.summary {
-                times.push(("Planning Time", planned.since(began)));
+                // A statement that runs makes its plan over columns then, and that counts as execution.
+                times.push(("Planning Time", if explain.analyze { planned } else { clock.now() }.since(began)));
                 times.extend(explain.analyze.then(|| ("Execution Time", clock.now().since(planned))));
             }
             lines.iter_mut().filter(|_| !explain.timing).for_each(|line| line.time = None);

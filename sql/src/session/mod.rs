@@ -8,6 +8,8 @@
 //! The session knows PostgreSQL's rules of transactions, statements and portals; it does not know the wire. It is fed one message after
 //! another (`&mut self`), and rows leave it a batch at a time, so that a slow client holds back the scan and not memory.
 //!
+//! A future is copied whenever it is made, so rare steps of the usual statements are boxed. A test holds the sizes.
+//!
 //! | file | |
 //! | --- | --- |
 //! | `transaction` | BEGIN to COMMIT, schema changes included |
@@ -202,8 +204,8 @@ impl Session {
         match std::mem::replace(&mut self.active, Active::Nothing) {
             Active::Nothing => Ok(None),
             Active::Portal(name, left) => self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None),
-            Active::Batch(batch) => self.next_of_batch(batch).await.inspect_err(|_| self.end_implicit()),
-            Active::Simple(queue) => self.next_of_queue(queue).await.inspect_err(|_| {
+            Active::Batch(batch) => self.next_of_batch(batch).boxed().await.inspect_err(|_| self.end_implicit()),
+            Active::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.end_implicit();
             }),

@@ -236,7 +236,7 @@ impl Session {
             _ => None,
         };
         let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
-        let mut running = match self.run_plan(&plan, &portal.params, single, (locking, links)).await {
+        let mut running = match self.run_plan(&plan, &portal.params, single, (locking, links)).boxed().await {
             Err(error) if plan.may_be_wider(&error) => {
                 let (prepared, facts) = (&portal.prepared, self.facts());
                 let said = self.said(&prepared.declared, &facts);
@@ -244,7 +244,7 @@ impl Session {
                 wider.check_privileges()?;
                 // Of a statement that was found by its shape the literals stand in the text.
                 let params = if prepared.unparsed { &[] } else { portal.params.as_slice() };
-                self.run_plan(&wider, params, single, (None, None)).await?
+                self.run_plan(&wider, params, single, (None, None)).boxed().await?
             }
             other => other?,
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{Array, ArrayRef},
+    array::{Array, ArrayRef, AsArray},
     record_batch::RecordBatch,
 };
 use bytes::{BufMut, BytesMut};
@@ -183,29 +183,42 @@ impl RowBatch {
                 RowData::Datums(datums) => {
                     self.encode(&datums[row * width + column], column, format, &mut scratch, out);
                 }
-                RowData::Arrow(batch) => {
-                    let datum = datum_at(batch.column(column), row)?;
-                    self.encode(&datum, column, format, &mut scratch, out);
-                }
+                RowData::Arrow(batch) => match batch.column(column).as_string_opt::<i32>() {
+                    Some(texts) if texts.is_valid(row) && self.is_unpadded(column) => put_cell(texts.value(row), out),
+                    _ => self.encode(&datum_at(batch.column(column), row)?, column, format, &mut scratch, out),
+                },
             }
         }
         Ok(())
     }
+    /// A text of this column is sent as it is, in both formats.
+    fn is_unpadded(&self, column: usize) -> bool {
+        self.shape.types[column].pg_type != PgType::Bpchar
+    }
     fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
         let column_type = self.shape.types[column];
-        if datum.is_null() {
-            out.put_i32(-1);
-        } else if format == Format::Text {
-            scratch.clear();
-            text::format(datum, column_type, &self.shape.settings, scratch);
-            out.put_i32(scratch.len() as i32);
-            out.put_slice(scratch.as_bytes());
-        } else {
-            let at = out.len();
-            out.put_i32(0);
-            binary::send(datum, column_type, &self.shape.settings, out);
-            let len = (out.len() - at - 4) as i32;
-            out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+        match (datum, format) {
+            (Datum::Null, _) => out.put_i32(-1),
+            (Datum::Text(text), _) if self.is_unpadded(column) => put_cell(text.as_str(), out),
+            (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
+            (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
+            (_, Format::Text) => {
+                scratch.clear();
+                text::format(datum, column_type, &self.shape.settings, scratch);
+                put_cell(scratch, out);
+            }
+            (_, Format::Binary) => {
+                let at = out.len();
+                out.put_i32(0);
+                binary::send(datum, column_type, &self.shape.settings, out);
+                let len = (out.len() - at - 4) as i32;
+                out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+            }
         }
     }
+}
+
+fn put_cell(text: &str, out: &mut BytesMut) {
+    out.extend_from_slice(&(text.len() as i32).to_be_bytes());
+    out.extend_from_slice(text.as_bytes());
 }

@@ -265,11 +265,11 @@ impl Session {
                 pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
             for storage_id in Vec::from_iter(written) {
                 pending.fill(storage_id);
-                gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
+                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
             }
         }
         let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
-        match filling.commit(options).await {
+        match Box::pin(filling.commit(options)).await {
             Ok(_) => Ok(()),
             Err(error) => Err(self.explain(error)),
         }
@@ -291,7 +291,7 @@ impl Session {
         let committed = if matches!(self.transaction.state, State::Open(_)) {
             // The end of the transaction may bring back a role that sees more.
             let catalog = self.snapshot();
-            self.commit_said().await.map_err(|error| catalog.redacted(error))
+            self.commit_said().boxed().await.map_err(|error| catalog.redacted(error))
         } else {
             self.transaction.state = State::Idle;
             Ok(())
@@ -316,7 +316,7 @@ impl Session {
         let mut last = 0;
         if count > 0 {
             let written = match self.txn().await {
-                Ok(txn) => notify::write(&txn, &self.backend, said).await,
+                Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
                 Err(error) => Err(error),
             };
             match written {
@@ -365,7 +365,7 @@ impl Session {
             Ok(version) => {
                 self.end(true);
                 let is_published = match (version, pending) {
-                    (Some(version), Some(pending)) => self.published(version, pending).await,
+                    (Some(version), Some(pending)) => Box::pin(self.published(version, pending)).await,
                     (None, Some(pending)) => {
                         self.gateway.collect(pending.discarded);
                         self.gateway.collect_indexes(pending.discarded_indexes);
@@ -403,7 +403,7 @@ impl Session {
                 }
                 gateway.write_catalog(txn, &changes, Some(tables.held())).await
             };
-            version = Some(written.await.inspect_err(|_| txn.rollback())?);
+            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
         }
         // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
         let is_filled = |id: &u32| self.gateway.noted().contains(&garbage::Garbage::Storage(*id));

@@ -9,6 +9,7 @@
 //! Statistics change plans, never results. They are written outside of the session's transaction, and are no part of the catalog or of a backup.
 //!
 //! A gateway analyses a table by itself after enough changes by its own sessions, and when a join first reads the table.
+//! An analysis ends with a scan that has the leaders build column blocks of the narrow columns, so that the first query finds them.
 
 mod sample;
 
@@ -21,7 +22,7 @@ use std::{
 
 use arrow::array::ArrayRef;
 use catalog::{
-    LeasedCatalog, Table,
+    ColumnDescriptor, LeasedCatalog, Table,
     error::SqlResult,
     record,
     store::{self, SAMPLES, SUMMARIES, statistics_key},
@@ -37,6 +38,7 @@ pub use self::sample::{ColumnSummary, Summary};
 use crate::{
     GatewayConfig,
     counters::{Counter, Counters},
+    query::scan::store::ScanSpec,
     session::simple::others_first,
 };
 
@@ -55,6 +57,15 @@ const NAP: Duration = Duration::from_secs(60);
 const LEAST_CHANGES: u64 = 50;
 /// Bytes of a page. Sessions on the same thread wait while a page is read.
 const PAGE_BYTES: u64 = 256 << 10;
+
+/// Column blocks are built ahead for columns whose values have at most so many bytes on average.
+const NARROW_BYTES: u32 = 16;
+/// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
+const BLOCKS_FROM_ROWS: u64 = 50_000;
+/// They are built up to about this size, the least that a store gives its blocks.
+const BLOCKS_UP_TO_BYTES: u64 = 128 << 20;
+/// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
+const BLOCK_PAUSE: Duration = Duration::from_millis(30);
 
 /// What is known of one table.
 #[derive(Debug)]
@@ -113,6 +124,17 @@ pub(crate) async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summar
         }
     }
     Ok(all)
+}
+
+/// The positions of the columns whose blocks are built ahead; none for a table that is too small or too large.
+fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
+    /// A block's share of each row's key, and the least that a value takes in Arrow.
+    const LEAST_BYTES: u32 = 8;
+    let width = |(at, column): (usize, &ColumnDescriptor)| Some((at, summary.columns.get(&column.id)?.width));
+    let narrow = Vec::from_iter(table.visible().filter_map(width).filter(|(_, width)| *width <= NARROW_BYTES));
+    let row_bytes = LEAST_BYTES + narrow.iter().map(|(_, width)| LEAST_BYTES.max(*width)).sum::<u32>();
+    let is_worth = summary.rows >= BLOCKS_FROM_ROWS && summary.rows * u64::from(row_bytes) <= BLOCKS_UP_TO_BYTES;
+    narrow.into_iter().filter(|_| is_worth).map(|(at, _)| at).collect()
 }
 
 impl Statistics {
@@ -178,6 +200,7 @@ impl Statistics {
         }
         let (summary, sample) = sampler.finish(table)?;
         let summary = Summary { analysed_us: self.config.clock.wall_us(), automatic, ..summary };
+        let narrow = narrow_columns(table, &summary);
         let txn = self.config.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
@@ -189,6 +212,24 @@ impl Statistics {
                 (self.config.clock.now(), Some(Arc::new(TableStatistics::new(summary, sample)))),
             ),
         };
+        if let Err(error) = self.build_blocks(table, &narrow, automatic).await {
+            tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
+        }
+        Ok(())
+    }
+
+    async fn build_blocks(&self, table: &Table, columns: &[usize], automatic: bool) -> Result<(), kv::Error> {
+        if columns.is_empty() {
+            return Ok(());
+        }
+        let (reader, pushdown) = (self.config.client.begin().await?, Some(ScanSpec::encode(table, columns)));
+        let mut scan =
+            reader.scan(ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() });
+        while scan.next_page().await?.is_some() {
+            if automatic {
+                self.config.clock.sleep(BLOCK_PAUSE).await;
+            }
+        }
         Ok(())
     }
 

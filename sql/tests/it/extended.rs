@@ -290,3 +290,14 @@ async fn what_a_savepoint_takes_back_is_deleted() {
     assert_eq!(simple(&mut session, "select * from t").await.unwrap(), ["1", "SELECT 1"]);
     assert_eq!(simple(&mut session, "select * from u").await.unwrap(), ["1|1", "SELECT 1"]);
 }
+
+/// Each of these futures is copied several times for every statement. At 14 KiB the copies took a sixth of a read by key.
+#[tokio::test]
+async fn the_futures_of_a_statement_are_small() {
+    let local = local();
+    let mut session = connect(&gateway(&local).await);
+    let execute = size_of_val(&session.execute("", 0, true));
+    let next = size_of_val(&session.next());
+    let sync = size_of_val(&session.sync());
+    assert!(execute <= 3072 && next <= 1536 && sync <= 1024, "{execute}, {next}, {sync} bytes");
+}

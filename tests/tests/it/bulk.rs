@@ -67,6 +67,25 @@ async fn scans_of_column_blocks_see_every_change() {
     assert_eq!(rows(&client, totals).await, "20303|40606|20302");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn analyze_builds_blocks_of_the_narrow_columns() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    let block_bytes = || async { crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] };
+    rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n numeric(9, 1), s text)").await;
+    copy(&client, "t", 1..=50_000).await.unwrap();
+    rows(&client, "COMMIT").await;
+    rows(&client, "ANALYZE t").await;
+    let built = block_bytes().await;
+    assert!((1e6..4e6).contains(&built), "{built}");
+    assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
+    assert_eq!(block_bytes().await, built);
+    // Arrow's decimals have no NaN. A query without that column does not mind, though the block has the column.
+    rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
+    assert_eq!(rows(&client, "SELECT max(id), count(s) FROM t").await, "50000|50000");
+}
+
 #[tokio::test]
 async fn statistics_come_by_themselves_and_change_plans() {
     let cluster = Cluster::start_ready(1).await;

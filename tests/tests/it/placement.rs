@@ -389,3 +389,23 @@ async fn the_cluster_is_seen_as_tables() {
     assert_eq!(client.query_one(sql, &[]).await.expect("reads").get::<_, i64>(0), 12);
     client.batch_execute("DELETE FROM flaredb.regions").await.expect_err("they are PD's");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_follow_the_gateway_that_uses_them() {
+    let cluster = Cluster::start_ready(3).await;
+    let first = &cluster.nodes()[0];
+    fill(first, 100).await;
+    let leader =
+        || first.ctl(&["region", "list", "--table", "filled"])?[0]["leader_store"].as_u64().context("no leader");
+    for node in &cluster.nodes()[1..] {
+        let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
+        wait::until("the gateway's store leads", CHANGE_LIMIT, || async {
+            for id in 0..200 {
+                client.simple_query(&format!("SELECT body FROM filled WHERE id = {id}")).await?;
+            }
+            ensure!(leader()? == store, "store {} leads", leader()?);
+            Ok(())
+        })
+        .await;
+    }
+}

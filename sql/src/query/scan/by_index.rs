@@ -11,7 +11,10 @@ use kv::{ScanOptions, Txn};
 use proto::KeyRange;
 
 use super::{bounds::Spans, rows::RowShape};
-use crate::{codec::IndexCodec, query::failure::external};
+use crate::{
+    codec::{IndexCodec, row::Stored},
+    query::failure::external,
+};
 
 /// Rows fetched in one request; a batch comes of each.
 pub const ROWS_AT_ONCE: usize = 512;
@@ -43,7 +46,7 @@ async fn fetch(txn: &Txn, keys: &[Bytes], shape: &Arc<RowShape>) -> SqlResult<Re
     let mut builder = shape.builder();
     for (key, value) in keys.iter().zip(txn.get_many(keys).await?) {
         match value {
-            Some(value) => builder.push(key, &value)?,
+            Some(value) => builder.push(key, Stored::Shared(&value))?,
             None => may_be_gone(txn)?,
         }
     }

@@ -19,7 +19,8 @@ use datafusion::{
     physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, expressions::Column},
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
-        execution_plan::{Boundedness, EmissionType},
+        coop::cooperative,
+        execution_plan::{Boundedness, EmissionType, SchedulingType},
         metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet},
         stream::RecordBatchStreamAdapter,
     },
@@ -37,7 +38,7 @@ use super::{
 };
 use crate::{
     Reader,
-    codec::IndexCodec,
+    codec::{IndexCodec, row::Stored},
     counters::Counter,
     query::{engine, failure::external, run::Slot},
     session::Backend,
@@ -115,15 +116,18 @@ impl RegionScan {
             id: NEXT_SCAN.fetch_add(1, Ordering::Relaxed),
             bounds: Compiled::new(&chosen, state)?,
             spec: ScanSpec::encode(&table, &columns),
-            properties: Arc::new(PlanProperties::new(
-                match &chosen.index {
-                    None => key_order(&table, &columns, shape.schema()),
-                    Some(_) => EquivalenceProperties::new(Arc::clone(shape.schema())),
-                },
-                Partitioning::UnknownPartitioning(partitions),
-                EmissionType::Incremental,
-                Boundedness::Bounded,
-            )),
+            properties: Arc::new(
+                PlanProperties::new(
+                    match &chosen.index {
+                        None => key_order(&table, &columns, shape.schema()),
+                        Some(_) => EquivalenceProperties::new(Arc::clone(shape.schema())),
+                    },
+                    Partitioning::UnknownPartitioning(partitions),
+                    EmissionType::Incremental,
+                    Boundedness::Bounded,
+                )
+                .with_scheduling_type(SchedulingType::Cooperative),
+            ),
             index: chosen.index.map(Arc::new),
             table,
             columns,
@@ -286,7 +290,7 @@ impl ExecutionPlan for RegionScan {
             bytes.add(batch.get_array_memory_size());
         });
         let schema = Arc::clone(self.shape.schema());
-        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+        Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(schema, batches.boxed()))))
     }
 }
 
@@ -350,7 +354,7 @@ impl Share {
                 let mut builder = shape.builder();
                 for (key, value) in keys.iter().zip(values) {
                     if let Some(value) = value {
-                        builder.push(key, &value).map_err(external)?;
+                        builder.push(key, Stored::Shared(&value)).map_err(external)?;
                     }
                 }
                 builder.finish().map_err(external)
@@ -395,7 +399,7 @@ fn batch_of(page: kv::Page, shape: &Arc<RowShape>) -> Result<RecordBatch, SqlErr
     }
     let mut builder = shape.builder();
     for (key, value) in &page.rows {
-        builder.push(key, value)?;
+        builder.push(key, Stored::Shared(value))?;
     }
     builder.finish()
 }

@@ -6,7 +6,6 @@ use arrow::{
     array::{Array, RecordBatch, RecordBatchOptions},
     datatypes::SchemaRef,
 };
-use bytes::Bytes;
 use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult},
@@ -14,7 +13,7 @@ use catalog::{
 };
 
 use super::schema_of;
-use crate::codec::TableCodec;
+use crate::codec::{TableCodec, row::Stored};
 
 /// Which columns of which rows: made once for a scan.
 #[derive(Debug)]
@@ -67,7 +66,7 @@ pub struct RowBuilder {
 
 impl RowBuilder {
     /// Decodes a row and appends it; XX001 when it does not decode.
-    pub fn push(&mut self, key: &[u8], value: &Bytes) -> SqlResult<()> {
+    pub fn push(&mut self, key: &[u8], value: Stored<'_>) -> SqlResult<()> {
         self.rows += 1;
         if self.builders.is_empty() {
             return Ok(());
@@ -80,11 +79,6 @@ impl RowBuilder {
         Ok(())
     }
 
-    /// The same for a value that is only lent.
-    pub fn push_lent(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
-        let value = if self.builders.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(value) };
-        self.push(key, &value)
-    }
     /// Rows so far.
     pub fn len(&self) -> usize {
         self.rows

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use super::rows::{RowBuilder, RowShape};
+use crate::codec::row::Stored;
 
 /// The format of [`ScanSpec`]; a store refuses a newer one.
 const SPEC_VERSION: u32 = 1;
@@ -196,7 +197,7 @@ struct Sink {
 
 impl ScanSink for Sink {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        self.builder.push_lent(key, value).map_err(|error| error.to_string())
+        self.builder.push(key, Stored::Lent(value)).map_err(|error| error.to_string())
     }
     fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
         Ok(Arc::new(self.builder.finish().map_err(|error| error.to_string())?))

@@ -41,6 +41,8 @@ const PURE: &[&str] = &[
     "pd/src/rules.rs",
     "pd/src/scheduler/",
     "pd/src/survey.rs",
+    "node/src/affinity.rs",
+    "node/src/cpu.rs",
     "node/src/founding/mod.rs",
     "node/src/eventual/queue.rs",
     "node/src/recovery/plan.rs",

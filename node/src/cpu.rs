@@ -1,0 +1,42 @@
+//! How busy this process is. PURE.
+
+use std::time::Duration;
+
+use raftstore::Instant;
+
+/// The share is an average over at least this time, so that one large statement moves no leader.
+const WINDOW: Duration = Duration::from_secs(10);
+
+/// The share of its cores that the process has used lately.
+#[derive(Default)]
+pub struct CpuMeter {
+    began: Option<(Instant, Duration)>,
+    percent: u32,
+}
+
+impl CpuMeter {
+    /// 0 to 100, of the last whole window. `used` is what a [`crate::CpuProbe`] says now.
+    pub fn percent(&mut self, now: Instant, used: Duration) -> u32 {
+        let (since, before) = *self.began.get_or_insert((now, used));
+        if now.since(since) >= WINDOW {
+            let share = used.saturating_sub(before).div_duration_f64(now.since(since));
+            (self.began, self.percent) = (Some((now, used)), (share * 100.0).round().min(100.0) as u32);
+        }
+        self.percent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_share_is_that_of_the_last_whole_window() {
+        let mut meter = CpuMeter::default();
+        let mut percent = |now, used| meter.percent(Instant(Duration::from_secs(now)), Duration::from_secs(used));
+        assert_eq!(
+            [percent(5, 3), percent(10, 8), percent(15, 12), percent(20, 12), percent(25, 13)],
+            [0, 0, 90, 90, 10]
+        );
+    }
+}

@@ -1,0 +1,45 @@
+//! Leaderships move to the store of the gateway that uses them, or else to the leader of the regions that they commit with.
+//!
+//! A request to the gateway's own store needs no message, and commits on one store share their log syncs.
+//! PD's own region follows the gateway that takes the timestamps. [`Survey::home`] names the store.
+
+use proto::PD_REGION;
+
+use crate::{
+    cluster::RegionView,
+    operator::{Kind, Plan, Step},
+    placement::plan as make,
+    survey::Survey,
+};
+
+/// The scheduler's name.
+pub const RULE: &str = "colocate-leader";
+
+/// See the module.
+pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+    let (mut survey, mut plans) = (survey.clone(), Vec::new());
+    let (users, pd): (Vec<_>, Vec<_>) = survey.cluster.views().partition(|view| view.id() != PD_REGION);
+    for view in users {
+        if let Some(plan) = survey.is_movable(view).then(|| homewards(&survey, view)).flatten() {
+            survey.count(&plan);
+            plans.push(plan);
+        }
+    }
+    // A new PD forgets the operators, and for how long a store has been silent.
+    let is_quiet = plans.is_empty()
+        && survey.operators.running().len() == 0
+        && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));
+    let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled());
+    plans.extend(pd.filter_map(|view| homewards(&survey, view)));
+    plans
+}
+
+fn homewards(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    let to = survey.home(view).filter(|home| !view.is_led_by(*home) && survey.is_bound(view))?;
+    let reason = match view.affinity.as_ref()?.gateway_store {
+        0 => format!("{to} leads the regions that it commits with"),
+        _ => format!("the gateway of {to} sends most of its requests"),
+    };
+    Some(make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason))
+        .filter(|plan| survey.has_room(plan))
+}
