@@ -47,7 +47,7 @@ def run(system, workload, mode, clients, seconds, scale=1):
         scripts = ["-b", workload] if isinstance(workload, str) else ["-s", str(scale)]
         for at, (text, weight) in enumerate({}.items() if isinstance(workload, str) else workload.items()):
             path = pathlib.Path(folder, f"{at}.sql")
-            path.write_text(text)
+            path.write_text(text.rstrip(";\n") + ";\n")
             scripts += ["-f", f"{path}@{weight}"]
         out = _run(system, "-n", *scripts, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
     cpu = system.cpu_seconds() - before

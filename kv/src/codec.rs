@@ -15,6 +15,7 @@ use proto::Timestamp;
 
 /// Length of the timestamp behind a key.
 pub const TS_LEN: usize = 8;
+const _: () = assert!(TS_LEN == raftstore::engine::GROUP_SUFFIX_LEN, "the versions of a key are one key group");
 
 /// `key ‖ !ts`: a version in `data`, a rollback record in `lock`.
 pub fn versioned(key: &[u8], ts: Timestamp) -> Bytes {

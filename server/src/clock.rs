@@ -8,6 +8,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use raftstore::{Instant, MonotonicClock};
 use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 /// CLOCK_BOOTTIME for leases, the wall clock for PD's physical part, tokio's timer for sleeps.
@@ -47,8 +48,15 @@ pub fn cpu_probe() -> node::CpuProbe {
 }
 
 /// Background tasks of this node on the tokio runtime; dropped with it.
-#[derive(Clone, Debug, Default)]
-pub struct Tasks(TaskTracker);
+#[derive(Clone, Debug)]
+pub struct Tasks(TaskTracker, Handle);
+
+impl Default for Tasks {
+    /// On the current runtime, whichever thread starts a task later. Sessions must not wait for a task of low priority.
+    fn default() -> Self {
+        Tasks(TaskTracker::new(), Handle::current())
+    }
+}
 
 impl Tasks {
     /// Completes when [`Tasks::close`] was called and every task has ended.
@@ -69,11 +77,12 @@ impl Tasks {
     }
     /// Runs `task` to its end; a panic ends the task alone and is logged with `what`.
     pub fn run(&self, what: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.spawn(async move {
+        let caught = async move {
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
                 tracing::error!(task = what, panic = panic_message(&*panic), "a task panicked and was ended");
             }
-        });
+        };
+        self.0.spawn_on(caught, &self.1);
     }
 }
 

@@ -28,6 +28,7 @@
 // A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
 #![recursion_limit = "256"]
 
+mod background;
 pub mod backup;
 pub mod cli;
 pub mod clock;

@@ -29,6 +29,7 @@ use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
 use crate::{
+    background,
     clock::{SystemClock, Tasks, cpu_probe},
     config::NodeSettings,
     data_dir::DataDir,
@@ -104,6 +105,7 @@ impl Server {
         engine::limit(Limits {
             folder: Some(data_dir.spill()?),
             memory_bytes: settings.memory.queries(),
+            background: Some(background::runtime().context("starting background threads")?),
             ..Limits::default()
         });
         let ports = Ports {

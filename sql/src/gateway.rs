@@ -253,6 +253,12 @@ impl Gateway {
         self.backends.len()
     }
 
+    /// Whether another session has begun a statement within the last 20 ms.
+    pub(crate) fn is_busy_beside(&self, own: &Backend) -> bool {
+        let since_us = self.now_us().saturating_sub(20_000);
+        self.backends.count(|other| other.pid != own.pid && other.has_begun_since(since_us)) > 0
+    }
+
     /// Ends every session with 57P01.
     pub fn terminate_all(&self) {
         self.backends.terminate_all();

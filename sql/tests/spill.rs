@@ -17,7 +17,12 @@ const DISK_BYTES: u64 = 14 << 20;
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_fit_goes_to_disk() {
     let folder = tempfile::tempdir().unwrap();
-    let limits = Limits { memory_bytes: MEMORY_BYTES, disk_bytes: DISK_BYTES, folder: Some(folder.path().to_owned()) };
+    let limits = Limits {
+        memory_bytes: MEMORY_BYTES,
+        disk_bytes: DISK_BYTES,
+        folder: Some(folder.path().to_owned()),
+        background: None,
+    };
     assert!(engine::limit(limits), "no query has run yet");
     let mut session = connect(&gateway(&local()).await);
 

@@ -88,7 +88,7 @@ impl Keys {
 impl Layer {
     /// Reads `keys` from the row store, or returns the first lock in the way. `None`: the values are too large for one page.
     pub fn read(read: &Read<'_>, keys: &[Bytes], seen: &Seen) -> Result<Result<Option<Layer>, LockRecord>, Fault> {
-        let reader = Reader::new(read.snapshot);
+        let reader = Reader::for_keys(read.snapshot, keys);
         let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for key in keys {
             let value = match reader.read(key, read.ts, seen)? {

@@ -96,6 +96,11 @@ impl BlockCache {
         self.bytes
     }
 
+    /// Whether blocks may be built that no query has asked for yet. They fill three quarters of the memory at most, so they evict none.
+    pub fn has_spare_room(&self) -> bool {
+        self.bytes < self.limits.memory_bytes / 4 * 3
+    }
+
     /// Begins a watch for a scan of `range`, and returns its id. The watch also covers the block at the range's start, which the scan may replace.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
         let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();

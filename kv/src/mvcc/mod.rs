@@ -13,6 +13,7 @@
 //!
 //! What it does not do: collect garbage; that is [`crate::gc`].
 
+mod along;
 pub mod changes;
 pub mod committed;
 pub mod lock;

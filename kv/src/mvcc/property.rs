@@ -105,7 +105,7 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
     let mode =
         if matches!(write.end, End::OnePc) { PrewriteMode::OnePc(Timestamp(commit_ts)) } else { PrewriteMode::Locks };
     let view = engine.snapshot();
-    let (batch, response) = txn::prewrite(&Reader::new(view.as_ref()), &request, mode, &|_| None).unwrap();
+    let (batch, response) = txn::prewrite(&Reader::for_keys(view.as_ref(), &keys), &request, mode, &|_| None).unwrap();
     assert_eq!(response.errors.is_empty(), model.accepts(write), "{write:?} at {start_ts}: {response:?}");
     if !response.errors.is_empty() {
         return;
@@ -175,7 +175,8 @@ proptest! {
             run(&engine, &mut model, write, 10 * (at as u64 + 1));
         }
         let view = engine.snapshot();
-        let reader = Reader::new(view.as_ref());
+        // Keys inside of its range share a cursor, which goes back for each timestamp.
+        let reader = Reader::for_keys(view.as_ref(), &[key(1), key(3)]);
         for ts in (0..10 * (writes.len() as u64 + 2)).step_by(7) {
             let state = model.at(ts);
             for k in 0..KEYS {

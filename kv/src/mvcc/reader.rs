@@ -1,5 +1,7 @@
 //! Reads of single keys. PURE over a snapshot.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
 use raftstore::engine::Snapshot;
@@ -8,6 +10,7 @@ use crate::codec;
 
 use super::{
     Fault,
+    along::Along,
     lock::{self, Lock, LockCfRecord, WriteKind},
     spilled::OwnWrite,
     version::Version,
@@ -54,15 +57,25 @@ pub struct Newest {
     pub kind: WriteKind,
 }
 
+/// From so many keys on, a request shares one cursor. Fewer keys gain more from the filters that only a cursor for one key can use.
+const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
+
 /// Reads keys of one snapshot.
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
+    along: Option<RefCell<Along<'a>>>,
 }
 
 impl<'a> Reader<'a> {
     /// Over a view of the engine.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
-        Reader { snapshot }
+        Reader { snapshot, along: None }
+    }
+
+    /// The same, for a request that is about `keys`. Any key can be read; many keys are read fastest in their order.
+    pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
+        let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
+        Reader { snapshot, along: ends.map(|(first, last)| RefCell::new(Along::new(snapshot, first, last))) }
     }
 
     /// The lock on a key.
@@ -253,16 +266,27 @@ impl<'a> Reader<'a> {
         let mut upper = Vec::with_capacity(key.len() + codec::TS_LEN + 1);
         codec::versioned_into(&mut upper, key, to);
         upper.push(0);
-        let mut cursor = self.snapshot.cursor(Cf::Data, &lower, &upper);
-        let mut stands = cursor.seek(&lower)?;
-        while stands {
-            let (_, commit_ts) = codec::split_versioned(cursor.key())
+        // Returns whether to go on.
+        let mut record = |engine_key: &[u8], value: &[u8]| {
+            let (_, commit_ts) = codec::split_versioned(engine_key)
                 .filter(|(user, _)| *user == key)
-                .ok_or_else(|| Fault::corrupt(cursor.key(), "not a versioned key"))?;
-            if !visit(commit_ts, Version::decode(key, cursor.value())?) {
-                return Ok(());
+                .ok_or_else(|| Fault::corrupt(engine_key, "not a versioned key"))?;
+            Ok::<_, Fault>(visit(commit_ts, Version::decode(key, value)?))
+        };
+        let Some(mut along) = self.along.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key)) else {
+            let mut cursor = self.snapshot.group_cursor(&lower, &upper);
+            let mut stands = cursor.seek(&lower)?;
+            while stands && record(cursor.key(), cursor.value())? {
+                stands = cursor.next()?;
             }
-            stands = cursor.next()?;
+            return Ok(());
+        };
+        let mut target = Vec::from(lower);
+        while let Some((engine_key, value)) = along.seek(&target)?.filter(|(engine_key, _)| **engine_key < *upper)
+            && record(engine_key, value)?
+        {
+            engine_key.clone_into(&mut target);
+            target.push(0);
         }
         Ok(())
     }

@@ -198,7 +198,7 @@ impl Call<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&Reader::new(snapshot.engine.as_ref()), owner, &request.keys, skipped);
+        let read = read_rows(&Reader::for_keys(snapshot.engine.as_ref(), &request.keys), owner, &request.keys, skipped);
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {

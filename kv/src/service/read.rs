@@ -75,7 +75,7 @@ impl Call<'_> {
         read_ts: Timestamp,
         seen: &Seen,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, Fault> {
-        let reader = Reader::new(snapshot.engine.as_ref());
+        let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
         let mut pairs = Vec::with_capacity(keys.len());
         for key in keys {
             let read = match self.inner.plant.has(Planted::IgnoreLocks) {
@@ -94,7 +94,8 @@ impl Call<'_> {
     pub(super) async fn scan(&self, request: ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let range: KeyRange = request.range.clone().unwrap_or_default().into();
-        if range.is_empty() {
+        let only_builds = request.keys_only && !request.pushdown.is_empty();
+        if range.is_empty() || (only_builds && !self.inner.blocks.lock().has_spare_room()) {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
         if self.any_replica
@@ -120,7 +121,7 @@ impl Call<'_> {
             Ok(None) | Err(Fault::Pushdown(_)) => self.page(&snapshot, &range, &request),
             Err(fault) => scan_refused(fault.into()),
         };
-        Ok(Reply { chunk: page.chunk.filter(|_| !request.keys_only), ..page })
+        Ok(Reply { chunk: page.chunk.filter(|_| !only_builds), ..page })
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {

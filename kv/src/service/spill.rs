@@ -29,10 +29,15 @@ const MAX_VISITED: usize = 16_384;
 
 impl Call<'_> {
     /// The latches are held.
-    pub(super) async fn spill(&self, request: PrewriteRequest, stage: Stage) -> Result<PrewriteResponse, RegionError> {
+    pub(super) async fn spill(
+        &self,
+        request: PrewriteRequest,
+        keys: &[Bytes],
+        stage: Stage,
+    ) -> Result<PrewriteResponse, RegionError> {
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let evaluated = txn::spill(&self.reader(&stage.snapshot), &request, &blocker);
+        let evaluated = txn::spill(&Reader::for_keys(&*stage.snapshot.engine, keys), &request, &blocker);
         match evaluated {
             Ok((batch, response)) => self.finish(stage, batch, (None, None)).await.map(|()| response),
             Err(fault) => Ok(txn::prewrite_failed(fault.into())),

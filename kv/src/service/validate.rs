@@ -100,8 +100,8 @@ impl Call<'_> {
         }
         let place = place_of(&stage.snapshot);
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let reader = self.reader(&snapshot);
         let evaluate = || {
+            let reader = self.reader(&snapshot);
             let (batch, response) = txn::prewrite(&reader, &request, PrewriteMode::OnePc(commit_ts), &blocker)?;
             if batch.is_empty() {
                 return Ok((batch, response));

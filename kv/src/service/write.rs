@@ -59,7 +59,7 @@ impl Call<'_> {
             return Ok(answer(response));
         }
         if request.spill > 0 {
-            return self.spill(request, stage).await.map(answer);
+            return self.spill(request, &keys, stage).await.map(answer);
         }
         if !request.reads.is_empty() && request.try_one_pc {
             return self.prewrite_read(request, keys, stage).await.map(answer);
@@ -75,7 +75,7 @@ impl Call<'_> {
         };
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let evaluated = txn::prewrite(&self.reader(&stage.snapshot), &request, mode, &blocker);
+        let evaluated = txn::prewrite(&Reader::for_keys(&*stage.snapshot.engine, &keys), &request, mode, &blocker);
         match evaluated {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;

@@ -15,6 +15,7 @@ pub(super) fn check(make: &dyn Fn() -> Arc<dyn Engine>) {
     families_are_apart(&*make());
     ranges_are_deleted(&*make());
     cursors_walk_inside_their_borders(&*make());
+    key_groups_are_found_in_memory_and_in_files(&*make());
     sizes_grow(&*make());
     a_range_travels(&*make(), &*make());
     a_big_range_makes_several_parts(&*make(), &*make());
@@ -109,6 +110,32 @@ fn cursors_walk_inside_their_borders(engine: &dyn Engine) {
     assert!(!cursor.seek_for_prev(b"a").unwrap());
     let mut empty = snapshot.cursor(Cf::Data, b"x", b"");
     assert!(!empty.seek_to_first().unwrap() && !empty.seek_to_last().unwrap());
+}
+
+fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
+    let filed = ["a-00000002", "b-00000002", "b-00000004", "d-00000002", "e"];
+    let file = engine.sorted_file(&|put| filed.iter().try_for_each(|key| put(key.as_bytes(), b"filed"))).unwrap();
+    engine.ingest_file(Cf::Data, file).unwrap();
+    write(engine, vec![put("b-00000003", ""), put("c-00000001", ""), delete("d-00000002")]);
+    let snapshot = engine.snapshot();
+    let group = |lower: &str, upper: &str| {
+        let (mut cursor, mut found) = (snapshot.group_cursor(lower.as_bytes(), upper.as_bytes()), String::new());
+        let mut stands = cursor.seek(lower.as_bytes()).unwrap();
+        while stands {
+            found.push(char::from(*cursor.key().last().unwrap()));
+            stands = cursor.next().unwrap();
+        }
+        found
+    };
+    let whole = ["a", "b", "c", "d", "f"].map(|name| group(&format!("{name}-00000000"), &format!("{name}-99999999.")));
+    assert_eq!(whole, ["2", "234", "1", "", ""]);
+    assert_eq!(group("b-00000003", "b-00000004"), "3");
+    // Other reads do not mind groups, not even where they begin in a group without keys.
+    assert_eq!(
+        keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
+        ["b-00000002", "b-00000003", "b-00000004", "c-00000001", "e"]
+    );
+    assert_eq!([get(&*snapshot, "e"), get(&*snapshot, "b-00000004")], [Some("filed".into()), Some("filed".into())]);
 }
 
 fn sizes_grow(engine: &dyn Engine) {

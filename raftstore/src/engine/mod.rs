@@ -51,6 +51,9 @@ pub struct WriteBatch {
     pub ops: Vec<WriteOp>,
 }
 
+/// Keys of the data family that differ only in so many last bytes are a key group. The versions of one row are such a group.
+pub const GROUP_SUFFIX_LEN: usize = 8;
+
 /// Takes one record: key and value.
 pub type PutRecord<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 'a;
 /// Hands over one record or more, in key order.
@@ -75,7 +78,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Lays the records of one family's parts over what is there. Visible when it returns, and durable even if writes
     /// before it are not: what it must not be mixed with has to be deleted in the same attempt. The parts stay.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
-    /// Builds a file that every engine of this kind can take with [`Engine::ingest_file`]. Changes no state.
+    /// Builds a file of the data family that every engine of this kind can take with [`Engine::ingest_file`]. Changes no state.
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
     /// As [`Engine::ingest`], for one file in memory.
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError>;
@@ -87,6 +90,11 @@ pub trait Snapshot: Send + Sync {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// A cursor over `lower..upper` (empty `upper`: no border). It starts invalid: seek first.
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a>;
+    /// The same over the data family, for [`Cursor::seek`] and [`Cursor::next`] alone. All keys of `lower..upper` must be in one key group, and
+    /// each seek must be to such a key ([`GROUP_SUFFIX_LEN`]). The engine may then skip files without that group.
+    fn group_cursor<'a>(&'a self, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
+        self.cursor(Cf::Data, lower, upper)
+    }
 }
 
 /// Walks keys in byte order. `Ok(true)`: stands on a record; `Ok(false)`: there is none (left).

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use proto::KeyRange;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator,
-    IngestExternalFileOptions, Options, Range, ReadOptions, SnapshotWithThreadMode, SstFileWriter,
+    IngestExternalFileOptions, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode, SstFileWriter,
 };
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
     files::DiskFiles,
     part_name,
     parts::{self, PartWriter},
@@ -142,11 +142,22 @@ fn table_options() -> BlockBasedOptions {
     table
 }
 
-fn file_options(table: &BlockBasedOptions) -> Options {
+/// Filters of the data family have key groups in place of keys. Without a family: for files of any family, whose filters have both.
+fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
-    options.set_block_based_table_factory(table);
+    if matches!(cf, None | Some(Cf::Data)) {
+        // Files record the name. RocksDB ignores the groups in a file with another name.
+        let groups = SliceTransform::create("flaredb.KeyGroup.8", group_of, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
+        options.set_prefix_extractor(groups);
+    }
+    table.set_whole_key_filtering(cf != Some(Cf::Data));
+    options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
     options
+}
+
+fn group_of(key: &[u8]) -> &[u8] {
+    &key[..key.len().saturating_sub(GROUP_SUFFIX_LEN)]
 }
 
 fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
@@ -154,12 +165,16 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    let mut family = file_options(&table);
+    let mut family = file_options(table, Some(cf));
     family.set_level_compaction_dynamic_level_bytes(true);
     // What was deleted is read past until it is compacted away: files with many deletions in a row are compacted soon.
     family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_PART);
     match cf {
-        Cf::Data => family.set_write_buffer_size(memtable_bytes),
+        Cf::Data => {
+            // Most rows have no version in the memtable.
+            family.set_memtable_prefix_bloom_ratio(0.02);
+            family.set_write_buffer_size(memtable_bytes);
+        }
         Cf::Lock => {
             // Nearly every look-up of a lock finds none: the filter answers in the memtable too.
             family.set_memtable_prefix_bloom_ratio(0.05);
@@ -246,7 +261,7 @@ impl Engine for RocksEngine {
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
         self.files.create(folder)?;
         let directory = self.files.path(folder);
-        let options = file_options(&table_options());
+        let options = file_options(table_options(), None);
         parts::export(&*self.files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
             writer.open(directory.join(file)).map_err(io)?;
@@ -269,7 +284,7 @@ impl Engine for RocksEngine {
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
-        let (path, options) = (self.scratch_file(), file_options(&table_options()));
+        let (path, options) = (self.scratch_file(), file_options(table_options(), Some(Cf::Data)));
         let mut writer = SstFileWriter::create(&options);
         writer.open(&path).map_err(io)?;
         let written =
@@ -317,6 +332,14 @@ impl RocksSnapshot {
         };
         RocksSnapshot { snapshot, db }
     }
+
+    fn cursor_with<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
+        if !upper.is_empty() {
+            options.set_iterate_upper_bound(upper);
+        }
+        let iterator = family(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
+        Box::new(RocksCursor { iterator })
+    }
 }
 
 impl Snapshot for RocksSnapshot {
@@ -327,12 +350,15 @@ impl Snapshot for RocksSnapshot {
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         let mut options = ReadOptions::default();
+        options.set_total_order_seek(true);
         options.set_iterate_lower_bound(lower);
-        if !upper.is_empty() {
-            options.set_iterate_upper_bound(upper);
-        }
-        let iterator = family(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
-        Box::new(RocksCursor { iterator })
+        self.cursor_with(options, cf, upper)
+    }
+
+    fn group_cursor<'a>(&'a self, _lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
+        let mut options = ReadOptions::default();
+        options.set_prefix_same_as_start(true);
+        self.cursor_with(options, Cf::Data, upper)
     }
 }
 

@@ -53,14 +53,12 @@ pub struct RaftStreams {
     tasks: Tasks,
     queues: Mutex<HashMap<String, mpsc::Sender<RaftFrame>>>,
     dropped: AtomicU64,
-    runtime: tokio::runtime::Handle,
 }
 
 impl RaftStreams {
-    /// Must be called on a tokio runtime: streams run there.
+    /// Streams run among `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
-        let runtime = tokio::runtime::Handle::current();
-        Self { channels, tasks, queues: Mutex::default(), dropped: AtomicU64::new(0), runtime }
+        Self { channels, tasks, queues: Mutex::default(), dropped: AtomicU64::new(0) }
     }
     /// Messages that found their queue full since the start.
     pub fn dropped(&self) -> u64 {
@@ -71,7 +69,6 @@ impl RaftStreams {
         let (queue, waiting) = mpsc::channel(QUEUE_FRAMES);
         let waiting = Arc::new(Mutex::new(waiting));
         let stream = PeerStream { address: address.into(), channels: self.channels.clone(), waiting };
-        let _on_runtime = self.runtime.enter(); // The store loop's thread is not one of tokio's.
         self.tasks.run("raft stream", stream.run());
         queue
     }
@@ -91,7 +88,6 @@ impl FrameSender for RaftStreams {
 
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing) {
         let transfer = snapshots::send(self.channels.clone(), address.into(), head, snapshot);
-        let _on_runtime = self.runtime.enter();
         self.tasks.run("snapshot", transfer);
     }
 }

@@ -1,7 +1,7 @@
 //! Filling a storage id that no other transaction reads yet. Rows and index entries are gathered, sorted and loaded without transactions.
 
 use bytes::Bytes;
-use catalog::{error::SqlResult, types::Datum};
+use catalog::{Table, error::SqlResult, types::Datum};
 use futures::future::BoxFuture;
 use kv::{Client, Rows};
 
@@ -11,6 +11,14 @@ use super::Target;
 const ROW_BYTES: usize = 12 << 20;
 /// Bytes of the entries of all indexes that wait. Runs of one index overlap, so fewer runs mean fewer compactions.
 const ENTRY_BYTES: usize = 48 << 20;
+
+/// The session's part in a bulk load (`session::staging`).
+pub trait Loads: Send {
+    /// Begins a load, if the table allows one. `may_stage`: the statement is a transaction of its own, and has many rows.
+    fn begin_load<'a>(&'a mut self, table: &'a Table, may_stage: bool) -> BoxFuture<'a, SqlResult<Option<BulkWriter>>>;
+    /// Finishes the load, and makes its rows part of the open transaction.
+    fn end_load(&mut self, writer: BulkWriter) -> BoxFuture<'_, SqlResult<()>>;
+}
 
 /// The rows of the table, or the entries of one index.
 struct Lane {
@@ -54,6 +62,11 @@ impl BulkWriter {
     pub fn new(client: Client, target: Target) -> Self {
         let indexes = target.indexes.iter().map(|index| Lane::new(index.descriptor.unique)).collect();
         BulkWriter { client, rows: Lane::new(target.table.primary_key.is_some()), indexes, target }
+    }
+
+    /// The table with the storage id that is filled.
+    pub fn target(&self) -> &Target {
+        &self.target
     }
 
     /// Adds a row, which has this key and this value. 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.

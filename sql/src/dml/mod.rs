@@ -16,7 +16,7 @@ pub mod streamed;
 pub mod target;
 pub mod unique;
 
-pub use bulk::BulkWriter;
+pub use bulk::{BulkWriter, Loads};
 pub use foreign::{Integrity, Links, Pair};
 pub use locking::{Certainty, Isolation, RowLocking};
 pub use returning::Projection;

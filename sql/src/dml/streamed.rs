@@ -5,12 +5,15 @@
 //!                └─► there is more: the source reads on, without what is written ─► chunk ─► lock, change, make room ─► chunk ─► …
 //! ```
 //!
+//! An INSERT with more than one chunk is a bulk load where the table allows one ([`Loads`]).
+//!
 //! When a locked row of a later chunk has changed since the snapshot, the changes are taken back, and everything is looked for again
 //! at a newer one; where rows were spilled they stay locked.
 
 use std::{
     collections::HashSet,
     hash::{BuildHasher, RandomState},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use arrow::record_batch::RecordBatch;
@@ -22,7 +25,7 @@ use catalog::{
 use kv::{RowLockMode, Savepoint, Txn};
 
 use super::{
-    Target,
+    BulkWriter, Loads, Target,
     foreign::Later,
     locking::{MAX_ROUNDS, changed_since, restless},
     target::Change as RowChange,
@@ -51,6 +54,8 @@ pub struct Streamed<'a> {
     pub reader: &'a Reader,
     /// The table.
     pub target: &'a Target,
+    /// Set before the first write. From then on the statement cannot begin again in another way.
+    pub has_written: &'a AtomicBool,
 }
 
 /// The next batches of a statement's source, about a chunk of them; `true` when they are the last.
@@ -70,27 +75,38 @@ impl Streamed<'_> {
         self.work.reader.txn(self.target.table.storage_id)
     }
 
-    /// INSERT: how many rows.
-    pub async fn insert(&self) -> SqlResult<usize> {
+    /// INSERT: how many rows. `session` is given for a statement that may be a bulk load.
+    pub async fn insert(&self, mut session: Option<&mut dyn Loads>) -> SqlResult<usize> {
         let (target, work) = (self.target, self.work);
         let certainty = work.certainty(target.table.storage_id);
         let mut source = self.plan.start(self.reader.clone()).await?;
-        let (mut count, mut later) = (0, Later::default());
+        let (mut count, mut later, mut load) = (0, Later::default(), None);
         loop {
             let (batches, last) = chunk(&mut source).await?;
             let mut rows = Vec::new();
             for batch in &batches {
                 add_new(batch, target, work, &mut rows).await?;
             }
-            target.insert(self.txn(), &rows, certainty).await?;
+            self.has_written.store(true, Ordering::Relaxed);
+            if let Some(session) = session.as_mut().filter(|_| count == 0 && !last) {
+                load = session.begin_load(&target.table, !work.eager).await?;
+            }
+            match &mut load {
+                Some(writer) => push_all(writer, &rows).await?,
+                None => target.insert(self.txn(), &rows, certainty).await?,
+            }
             work.reader.wrote(Counter::Inserted, &target.table, rows.len());
             work.settle_some(&target.table, Some(&rows), &mut later).await?;
             count += rows.len();
             if last {
-                work.settle_some(&target.table, None, &mut later).await?;
-                return Ok(count);
+                break;
             }
         }
+        if let Some((session, load)) = session.zip(load) {
+            session.end_load(load).await?;
+        }
+        work.settle_some(&target.table, None, &mut later).await?;
+        Ok(count)
     }
 
     /// UPDATE of the `assigned` columns, whose values stand behind the old row in this order, or DELETE: how many rows.
@@ -125,6 +141,7 @@ impl Streamed<'_> {
         let (mut count, mut seen) = (0, Seen::new(self.plan.joins));
         loop {
             let (batches, last) = chunk(&mut source).await?;
+            self.has_written.store(true, Ordering::Relaxed);
             let mut changes: Vec<RowChange> = Vec::new();
             for batch in &batches {
                 add_changed(batch, target, assigned.unwrap_or(&[]), |key| seen.is_new(key), &mut changes)?;
@@ -181,6 +198,16 @@ impl Seen {
             false => Ok(()),
         }
     }
+}
+
+async fn push_all(writer: &mut BulkWriter, rows: &[Vec<Datum>]) -> SqlResult<()> {
+    for row in rows {
+        let target = writer.target();
+        target.check_row(row)?;
+        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
+        writer.push(key, value, row).await?;
+    }
+    Ok(())
 }
 
 /// Adds the rows of a batch, with what the table adds to them.

@@ -28,6 +28,7 @@ use datafusion::{
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner},
     prelude::SessionConfig,
 };
+use tokio::runtime::Handle;
 
 use super::{binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, values::ValuesPlanner};
 
@@ -66,11 +67,13 @@ pub struct Limits {
     pub disk_bytes: u64,
     /// Where the files are made; `None` for the system's folder of temporary files.
     pub folder: Option<PathBuf>,
+    /// Threads of low priority, for queries that scan large tables while other sessions are busy; `None` for no such threads.
+    pub background: Option<Handle>,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { memory_bytes: 512 << 20, disk_bytes: 32 << 30, folder: None }
+        Limits { memory_bytes: 512 << 20, disk_bytes: 32 << 30, folder: None, background: None }
     }
 }
 
@@ -79,6 +82,11 @@ static LIMITS: OnceLock<Limits> = OnceLock::new();
 /// Says the limits; `false` when they are known already: the first one counts.
 pub fn limit(limits: Limits) -> bool {
     LIMITS.set(limits).is_ok()
+}
+
+/// See [`Limits::background`].
+pub fn background() -> Option<&'static Handle> {
+    LIMITS.get()?.background.as_ref()
 }
 
 /// Everything that depends on no statement.

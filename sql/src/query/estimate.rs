@@ -29,6 +29,15 @@ use crate::{codec::row::Stored, statistics::TableStatistics};
 const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
 /// Rows of VALUES and of functions, as PostgreSQL guesses for a function.
 const UNKNOWN_ROWS: f64 = 1000.0;
+/// A scan of so many rows takes milliseconds even from column blocks.
+const MANY_ROWS: f64 = 100_000.0;
+
+/// Whether a node is a scan that reads many rows, by the table's statistics.
+pub fn scans_much(node: &LogicalPlan) -> bool {
+    let LogicalPlan::TableScan(scan) = node else { return false };
+    let bounds = Vec::from_iter(&scan.filters);
+    scan.fetch.is_none() && Estimate::of_scan(scan, &bounds).is_some_and(|estimate| estimate.rows >= MANY_ROWS)
+}
 
 /// The size of a plan's result.
 #[derive(Clone, Debug, Default)]

@@ -10,10 +10,11 @@ use arrow::record_batch::RecordBatch;
 use catalog::error::SqlResult;
 use datafusion::{
     common::tree_node::{Transformed, TreeNode},
-    execution::SendableRecordBatchStream,
-    physical_plan::ExecutionPlan,
+    execution::{SendableRecordBatchStream, TaskContext},
+    physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStream},
 };
 use futures::{Stream, StreamExt};
+use tokio::runtime::Handle;
 
 use super::failure::from_datafusion;
 
@@ -26,9 +27,20 @@ pub fn reset(plan: Arc<dyn ExecutionPlan>) -> datafusion::common::Result<Arc<dyn
 pub struct Rows(SendableRecordBatchStream);
 
 impl Rows {
-    /// Those of a stream.
-    pub fn of(stream: SendableRecordBatchStream) -> Self {
-        Rows(stream)
+    /// Starts a plan. With a `runtime` all its operators run there, one batch ahead of the reader.
+    pub fn start(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, runtime: Option<&Handle>) -> SqlResult<Self> {
+        let Some(runtime) = runtime else { return execute_stream(plan, context).map(Rows).map_err(from_datafusion) };
+        let mut builder = RecordBatchReceiverStream::builder(plan.schema(), 1);
+        let sender = builder.tx();
+        let run = async move {
+            let mut batches = execute_stream(plan, context)?;
+            while let Some(batch) = batches.next().await.transpose()?
+                && sender.send(Ok(batch)).await.is_ok()
+            {}
+            Ok(())
+        };
+        builder.spawn_on(run, runtime);
+        Ok(Rows(builder.build()))
     }
 
     /// The next rows; `None` at the end.

@@ -7,7 +7,7 @@
 //!   … WHERE id = (SELECT … FOR UPDATE)   the locking query runs first; its rows stand in its place
 //! ```
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use arrow::{array::ArrayRef, record_batch::RecordBatch};
 use catalog::{
@@ -28,7 +28,7 @@ use super::{
     run::{self, Call, Run},
 };
 use crate::{
-    dml::{Target, select_for, streamed::Streamed},
+    dml::{Loads, Target, select_for, streamed::Streamed},
     memory,
     query::{
         self,
@@ -79,18 +79,33 @@ pub struct Around<'a> {
     pub clock: &'a Arc<dyn kv::Clock>,
     /// For the planner.
     pub statistics: &'a Statistics,
+    /// Another session of the gateway has just begun a statement.
+    pub has_company: bool,
 }
 
 fn refused() -> SqlError {
     SqlError::unsupported("such a statement over columns")
 }
 
-/// Runs a statement. 0A000, before anything is written, for one that the binder does not take.
+/// Runs a statement. `None` for one that cannot run over columns; nothing is written then.
 pub async fn by_columns(
     plan: &Arc<RowPlan>,
     work: &mut Work<'_>,
-    (call, Around { clock, statistics }): (&Call<'_>, Around<'_>),
+    around: (&Call<'_>, Around<'_>),
     caller: &mut dyn Caller,
+) -> SqlResult<Option<Given>> {
+    let has_written = AtomicBool::new(false);
+    match attempt(plan, work, around, (caller, &has_written)).await {
+        Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED && !has_written.into_inner() => Ok(None),
+        given => given.map(Some),
+    }
+}
+
+async fn attempt(
+    plan: &Arc<RowPlan>,
+    work: &mut Work<'_>,
+    (call, Around { clock, statistics, has_company }): (&Call<'_>, Around<'_>),
+    (caller, has_written): (&mut dyn Caller, &AtomicBool),
 ) -> SqlResult<Given> {
     let (&Call { parameters, backend, .. }, Some(part)) = (call, plan.main().filter(|_| plan.may_use_columns())) else {
         return Err(refused());
@@ -118,10 +133,16 @@ pub async fn by_columns(
         let bound = binder::query(&context, &tree)?;
         return match bound.locks {
             Some(_) => Ok(Given::Batches(select_for::run(&bound, work).await?.0, bound.forms)),
+            // A transaction that holds rows keeps its priority: others may wait for it.
+            None if has_company && work.reader.main().write_count() == 0 => {
+                Ok(Given::Stream(bound.start_in_company(work.reader.clone()).await?, bound.forms))
+            }
             None => Ok(Given::Stream(bound.start(work.reader.clone()).await?, bound.forms)),
         };
     };
-    if let Some(count) = stream(&context, &tree, change, work).await? {
+    // Later statements of a function, and checks of constraints, read at a snapshot that is older than a load.
+    let session = (call.within.depth == 0 && work.links.is_none()).then_some(&mut *caller as &mut dyn Loads);
+    if let Some(count) = stream(&context, &tree, change, (work, has_written), session).await? {
         return Ok(Given::Rows(count, Vec::new()));
     }
     if !part.statement.settles_alone() {
@@ -166,7 +187,8 @@ async fn stream(
     context: &Surroundings<'_>,
     tree: &tree::Query,
     change: &RowChange,
-    work: &Work<'_>,
+    (work, has_written): (&Work<'_>, &AtomicBool),
+    session: Option<&mut dyn Loads>,
 ) -> SqlResult<Option<usize>> {
     let inserts = change.kind == WriteKind::Insert;
     if change.kind == WriteKind::Merge {
@@ -182,7 +204,9 @@ async fn stream(
     // A subquery must not see the partitions that are done.
     let reader = &work.reader.as_statement();
     match (&change.members[..], inserts) {
-        ([(oid, _)], _) if *oid == change.oid => stream_one(context, tree, change, (work, reader)).await.map(Some),
+        ([(oid, _)], _) if *oid == change.oid => {
+            stream_one(context, tree, change, (work, reader, has_written), session).await.map(Some)
+        }
         // Each new row has a partition of its own.
         (_, true) => Ok(None),
         (members, false) => {
@@ -194,7 +218,8 @@ async fn stream(
             let mut count = 0;
             for (oid, member) in members.iter().filter(|(oid, _)| kept.contains(oid)) {
                 let context = Surroundings { member: Some(member), ..*context };
-                count += stream_one(&context, tree, &change.of_member(*oid)?, (work, reader)).await?;
+                count +=
+                    stream_one(&context, tree, &change.of_member(*oid)?, (work, reader, has_written), None).await?;
             }
             Ok(Some(count))
         }
@@ -206,7 +231,8 @@ async fn stream_one(
     context: &Surroundings<'_>,
     tree: &tree::Query,
     change: &RowChange,
-    (work, reader): (&Work<'_>, &Reader),
+    (work, reader, has_written): (&Work<'_>, &Reader, &AtomicBool),
+    session: Option<&mut dyn Loads>,
 ) -> SqlResult<usize> {
     let table = &change.table;
     let is_generated = table.columns.iter().any(|column| column.generated.is_some());
@@ -225,9 +251,9 @@ async fn stream_one(
     if work.links.is_some() {
         work.reader.txn(table.storage_id).guard_spills();
     }
-    let streamed = Streamed { plan: &plan, work, reader, target: &target };
+    let streamed = Streamed { plan: &plan, work, reader, target: &target, has_written };
     match change.kind {
-        WriteKind::Insert => streamed.insert().await,
+        WriteKind::Insert => streamed.insert(session).await,
         WriteKind::Delete => streamed.modify(None).await,
         _ => streamed.modify(Some(&assigned)).await,
     }

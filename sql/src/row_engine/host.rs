@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use pg::{CallScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{sequence::Sequences, session::Backend};
+use crate::{dml::Loads, sequence::Sequences, session::Backend};
 
 /// The session, for one run.
 pub struct SessionHost {
@@ -137,7 +137,7 @@ pub enum Ask {
 }
 
 /// Runs what functions ask for.
-pub trait Caller: Send {
+pub trait Caller: Loads {
     /// Answers, whether or not somebody still waits for it.
     fn answer<'a>(&'a mut self, ask: Ask) -> BoxFuture<'a, ()>;
     /// The cursors that functions have opened.

@@ -263,6 +263,11 @@ impl Backend {
         activity.go_to(SessionState::Active, now_us);
     }
 
+    /// Whether the last statement began at that time or later, in microseconds since 1970.
+    pub(crate) fn has_begun_since(&self, time_us: u64) -> bool {
+        self.activity.lock().query_started_us >= time_us
+    }
+
     /// The running statement begins a COPY or an index build. An id of 0 means none.
     pub(crate) fn begins_progress(&self, command: &str, table: u32, index: u32) {
         self.activity.lock().progress = Some(Progress { command: command.to_owned(), table, index, rows: 0, bytes: 0 });

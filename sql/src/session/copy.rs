@@ -17,7 +17,6 @@ use catalog::{
     access::SequenceUse,
     acl,
     error::{SqlError, SqlResult, SqlState},
-    garbage,
     name::quoted,
     table_locks::Mode,
     types::{Datum, PgType},
@@ -29,14 +28,14 @@ use super::{
     Active, Session, Step,
     plan::PlanKind,
     portal::{Portal, Prepared, Progress, Running, Source, Tag},
-    staging::{self, Staged},
+    staging,
     step::{CopyFormat, RowBatch},
     transaction::State,
 };
 use crate::{
     copy::{Input, RowWriter, columns_of},
     counters::Counter,
-    dml::{BulkWriter, Certainty, Integrity, Target, foreign::Later},
+    dml::{BulkWriter, Certainty, Integrity, Loads, Target, foreign::Later},
     scalar::{Env, Scalar},
     statement::{Command, CopyStatement, check_no_parameters, parse_one},
 };
@@ -69,7 +68,6 @@ pub(super) struct CopyIn {
     target: Target,
     input: Input,
     sink: Sink,
-    staged: Option<Staged>,
     /// Columns that sequences fill.
     drawn: Vec<(usize, Sequence, Scalar)>,
     /// Rows that were read and not given to the sink.
@@ -355,7 +353,6 @@ impl Session {
             target,
             input,
             sink,
-            staged: None,
             drawn,
             rows: Vec::new(),
             unstored: 0,
@@ -370,14 +367,11 @@ impl Session {
 
     /// Where whole rows of a table go.
     async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
-        let storage = target.table.storage_id;
-        let pending = self.open(false)?.pending.as_mut();
-        let Some(pending) = pending.filter(|pending| pending.unpublished.contains(&storage)) else {
-            return Ok(if single && staging::suits(&target.table) { Sink::Undecided } else { Sink::Buffer });
-        };
-        Arc::make_mut(pending).fill(storage);
-        self.gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
-        Ok(Sink::Bulk(Box::new(BulkWriter::new(self.gateway.client().clone(), target.clone()))))
+        Ok(match self.begin_load(&target.table, false).await? {
+            Some(writer) => Sink::Bulk(Box::new(writer)),
+            None if single && staging::suits(&target.table) => Sink::Undecided,
+            None => Sink::Buffer,
+        })
     }
 
     /// CopyData from the client, after [`Step::CopyIn`]. After an error the COPY is over, and more data is to be skipped.
@@ -430,13 +424,11 @@ impl Session {
 
     /// Chooses the sink before the first rows are stored.
     async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        if copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE {
-            copy.staged = self.stage(&copy.target.table).await?;
-        }
-        copy.sink = match &copy.staged {
-            Some(staged) => {
-                copy.target = Target::new(Arc::clone(&staged.successor));
-                Sink::Bulk(Box::new(BulkWriter::new(self.gateway.client().clone(), copy.target.clone())))
+        let has_many = copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE;
+        copy.sink = match self.begin_load(&copy.target.table, has_many).await? {
+            Some(writer) => {
+                copy.target = writer.target().clone();
+                Sink::Bulk(Box::new(writer))
             }
             None => Sink::Buffer,
         };
@@ -559,13 +551,10 @@ impl Session {
         copy.input.finish();
         self.copy_rows(copy).await?;
         self.store_copied(copy).await?;
-        if let Sink::Bulk(writer) = &mut copy.sink {
-            writer.finish().await?;
-        }
-        if let Some(staged) = copy.staged.take() {
-            self.adopt(staged).await?;
-        }
         let settles = !matches!(copy.sink, Sink::Insert(_)) && copy.target.table.checks_new_rows();
+        if let Sink::Bulk(writer) = std::mem::replace(&mut copy.sink, Sink::Buffer) {
+            self.end_load(*writer).await?;
+        }
         match settles {
             true => self.settle_copied(&copy.target.table, None, &mut copy.later).await,
             false => Ok(()),

@@ -20,7 +20,7 @@
 //! | `own` | statements without a plan, a file each |
 //! | `constraints` | what is checked at COMMIT |
 //! | `copy` | COPY |
-//! | `staging` | COPY into a blank table, in bulk |
+//! | `staging` | bulk loads of COPY and INSERT … SELECT |
 //! | `past` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `extended` | the messages of the extended protocol |

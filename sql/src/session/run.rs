@@ -475,10 +475,10 @@ impl Session {
                 done => return done.map(|(count, rows)| Given::Rows(count, rows)),
             }
         }
-        let around = Around { clock, statistics: gateway.statistics() };
-        match Box::pin(row_engine::by_columns(plan, work, (call, around), self)).await {
-            Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {}
-            given => return given,
+        let around =
+            Around { clock, statistics: gateway.statistics(), has_company: gateway.is_busy_beside(&self.backend) };
+        if let Some(given) = Box::pin(row_engine::by_columns(plan, work, (call, around), self)).await? {
+            return Ok(given);
         }
         // A statement of a function must not wait for the turn of the statement around it.
         let _turn = if is_clients { row_engine::turn(work.eager, &**clock).await } else { None };

@@ -1,12 +1,14 @@
-//! Staging: a large COPY into a table that never had a row is loaded in bulk, under a new storage id.
+//! Bulk loads of COPY and INSERT … SELECT. A table that only this transaction knows is loaded directly.
+//!
+//! Staging: many rows for a table that never had a row are loaded under a new storage id.
 //!
 //! ```text
 //!   rows ──► new storage id ──► table still blank, and locked without a wait? ── yes ──► COMMIT swaps the descriptor
 //!                                                                             └─ no ───► the rows are inserted as usual
 //! ```
 //!
-//! The load holds only COPY's own ROW EXCLUSIVE lock, so other sessions read and write the table meanwhile.
-//! ACCESS EXCLUSIVE is held for the commit alone. That is why only a COPY outside of a transaction block is staged.
+//! The load holds only the statement's own ROW EXCLUSIVE lock, so other sessions read and write the table meanwhile.
+//! ACCESS EXCLUSIVE is held for the commit alone. That is why only a statement outside of a transaction block is staged.
 
 use std::sync::Arc;
 
@@ -16,13 +18,14 @@ use catalog::{
     garbage,
     table_locks::Mode,
 };
+use futures::future::BoxFuture;
 use kv::ScanOptions;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::{Session, run::guarded};
 use crate::{
     ddl::{Pending, foreign_key},
-    dml::{Certainty, Target},
+    dml::{BulkWriter, Certainty, Loads, Target},
     gateway::Gateway,
     table_locks::Ask,
 };
@@ -34,7 +37,7 @@ pub(super) const LEAST_ROWS: usize = 10_000;
 pub(super) struct Staged {
     gateway: Arc<Gateway>,
     table: Table,
-    pub successor: Table,
+    successor: Table,
     is_taken: bool,
 }
 
@@ -51,9 +54,37 @@ pub(super) fn suits(table: &Table) -> bool {
     !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
 }
 
+impl Loads for Session {
+    fn begin_load<'a>(&'a mut self, table: &'a Table, may_stage: bool) -> BoxFuture<'a, SqlResult<Option<BulkWriter>>> {
+        Box::pin(async move {
+            let (storage, client) = (table.storage_id, self.gateway.client().clone());
+            let writer = |table: &Table| BulkWriter::new(client, Target::new(Arc::clone(table)));
+            if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
+                Arc::make_mut(pending).fill(storage);
+                self.gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
+                return Ok(Some(writer(table)));
+            }
+            let staged = if may_stage && suits(table) { self.stage(table).await? } else { None };
+            let open = self.open(false)?;
+            open.staged = staged;
+            Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
+        })
+    }
+
+    fn end_load(&mut self, mut writer: BulkWriter) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            writer.finish().await?;
+            match self.open(false)?.staged.take() {
+                Some(staged) => self.adopt(staged).await,
+                None => Ok(()),
+            }
+        })
+    }
+}
+
 impl Session {
     /// Begins to stage rows for `table`. `None` unless the table is blank.
-    pub(super) async fn stage(&mut self, table: &Table) -> SqlResult<Option<Staged>> {
+    async fn stage(&mut self, table: &Table) -> SqlResult<Option<Staged>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
             return Ok(None);
@@ -65,7 +96,7 @@ impl Session {
     }
 
     /// Makes the staged rows part of the open transaction.
-    pub(super) async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
+    async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
         // The first look spares a table in use the lock.
         if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
@@ -96,7 +127,7 @@ impl Session {
     }
 
     async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
-        let ask = Ask { wait: false, ..self.ask("COPY FROM STDIN") };
+        let ask = Ask { wait: false, ..self.ask("the end of a bulk load") };
         match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
             Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
             locked => locked.map(|()| true),

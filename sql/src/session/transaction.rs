@@ -55,6 +55,8 @@ pub(super) struct Open {
     pub savepoints: Vec<Savepoint>,
     /// What the statement that starts now reads through, when that is older than the statement: a cursor's.
     pub reading: Option<Reader>,
+    /// The successor of a blank table, while the one statement of this transaction loads it.
+    pub staged: Option<super::staging::Staged>,
     /// What SET and SET LOCAL changed in it; `None` when nothing.
     pub settings: Option<ChangedSettings>,
     /// Constraints that are checked at COMMIT.
@@ -188,6 +190,7 @@ impl Session {
                 isolation,
                 savepoints: Vec::new(),
                 reading: None,
+                staged: None,
                 settings: None,
                 deferred: Arc::default(),
             };

@@ -62,8 +62,6 @@ const PAGE_BYTES: u64 = 256 << 10;
 const NARROW_BYTES: u32 = 16;
 /// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
 const BLOCKS_FROM_ROWS: u64 = 50_000;
-/// They are built up to about this size, the least that a store gives its blocks.
-const BLOCKS_UP_TO_BYTES: u64 = 128 << 20;
 /// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
 const BLOCK_PAUSE: Duration = Duration::from_millis(30);
 
@@ -126,15 +124,13 @@ pub(crate) async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summar
     Ok(all)
 }
 
-/// The positions of the columns whose blocks are built ahead; none for a table that is too small or too large.
+/// The positions of the columns whose blocks are built ahead; none for a small table.
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
-    /// A block's share of each row's key, and the least that a value takes in Arrow.
-    const LEAST_BYTES: u32 = 8;
-    let width = |(at, column): (usize, &ColumnDescriptor)| Some((at, summary.columns.get(&column.id)?.width));
-    let narrow = Vec::from_iter(table.visible().filter_map(width).filter(|(_, width)| *width <= NARROW_BYTES));
-    let row_bytes = LEAST_BYTES + narrow.iter().map(|(_, width)| LEAST_BYTES.max(*width)).sum::<u32>();
-    let is_worth = summary.rows >= BLOCKS_FROM_ROWS && summary.rows * u64::from(row_bytes) <= BLOCKS_UP_TO_BYTES;
-    narrow.into_iter().filter(|_| is_worth).map(|(at, _)| at).collect()
+    let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
+        summary.rows >= BLOCKS_FROM_ROWS
+            && summary.columns.get(&column.id).is_some_and(|known| known.width <= NARROW_BYTES)
+    };
+    table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
 impl Statistics {

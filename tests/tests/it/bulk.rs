@@ -164,6 +164,39 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 11999)").await, "23505");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
+    let cluster = Cluster::start_ready(1).await;
+    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
+    let insert = |value: &str| format!("INSERT INTO t SELECT g, {value} FROM generate_series(1, 20000) g");
+    rows(&client, "SET flaredb.compute_by = columns; CREATE TABLE witness ()").await;
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE CHECK (n > 0))").await;
+    for (value, code) in [("g % 19999 + 1", "23505"), ("20000 - g", "23514"), ("nullif(g, 19000)", "23502")] {
+        assert_eq!(refusal(&client, &insert(value)).await, code);
+    }
+    rows(&other, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM witness").await;
+    rows(&client, &insert("g + 1")).await;
+    assert_eq!(refusal(&other, "SELECT * FROM t").await, "40001", "the table has a new storage id");
+    assert_eq!(rows(&client, "SELECT count(*), (SELECT id FROM t WHERE n = 78) FROM t").await, "20000|77");
+
+    rows(&client, "BEGIN; CREATE TABLE u AS SELECT id FROM t; INSERT INTO u SELECT -id FROM u; SAVEPOINT s").await;
+    assert_eq!(refusal(&client, "INSERT INTO u SELECT 1 / (id - 20000) FROM t").await, "22012");
+    rows(&client, "ROLLBACK TO s; INSERT INTO u SELECT 1 FROM t; ROLLBACK TO s; COMMIT").await;
+    assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM u").await, "40000|0");
+}
+
+/// Columns have no form for this NaN. The row engine must not run a statement again that has written rows already.
+#[tokio::test]
+async fn an_insert_that_columns_give_up_late_writes_no_row_twice() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "SET flaredb.compute_by = columns; CREATE TABLE t (n numeric(7, 1)); INSERT INTO t VALUES (0)").await;
+    let values = "(CASE WHEN g = 20000 THEN 'NaN' ELSE g::text END)::numeric(7, 1)";
+    let inserted =
+        client.execute(&format!("INSERT INTO t SELECT {values} FROM generate_series(1, 20000) g"), &[]).await;
+    assert_eq!(rows(&client, "SELECT count(*) - 1 FROM t").await, inserted.unwrap_or(0).to_string());
+}
+
 #[tokio::test]
 async fn sizes_and_the_progress_of_an_index_are_real() {
     let cluster = Cluster::start_ready(1).await;

@@ -56,17 +56,19 @@ use catalog::{
 use datafusion::{
     common::{Column, DataFusionError, tree_node::TreeNode},
     logical_expr::{Expr as Df, LogicalPlan, LogicalPlanBuilder, SortExpr},
-    physical_plan::{ExecutionPlan, execute_stream},
+    physical_plan::ExecutionPlan,
 };
 use kv::OnLocked;
 use pg::{
     Facts, Statement, Value,
     tree::{Expr, Query},
 };
+use tokio::runtime::Handle;
 
 use self::held::Held;
 use super::{
     engine,
+    estimate::scans_much,
     failure::from_datafusion,
     join_order,
     lookup::separate::{Numbers, separate},
@@ -156,12 +158,21 @@ impl Plan {
 
     /// Starts a run. 0A000 for what DataFusion has no operator for.
     pub async fn start(&self, reader: Reader) -> SqlResult<Rows> {
+        self.start_on(reader, None).await
+    }
+
+    /// The same beside sessions that are busy: a run that scans a large table gives way to them.
+    pub async fn start_in_company(&self, reader: Reader) -> SqlResult<Rows> {
+        let is_large = self.logical.exists(|node| Ok(scans_much(node))).map_err(planned)?;
+        self.start_on(reader, engine::background().filter(|_| is_large)).await
+    }
+
+    async fn start_on(&self, reader: Reader, runtime: Option<&Handle>) -> SqlResult<Rows> {
         let (slot, source) = (Slot::new(), Source::new(reader, Arc::clone(&self.clock), Arc::clone(&self.backend)));
         let physical = engine::physical(&self.logical, self.ordered, &slot).await.map_err(planned)?;
         source.reader().profile().into_iter().for_each(|profile| profile.runs(&physical, self.estimates()));
         slot.fill(Arc::new(Run { source: Arc::new(source) }));
-        let stream = execute_stream(physical, engine::task_context(&slot)).map_err(from_datafusion)?;
-        Ok(Rows::of(stream))
+        Rows::start(physical, engine::task_context(&slot), runtime)
     }
 
     /// The rows that the planner expects, for EXPLAIN.

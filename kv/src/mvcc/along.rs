@@ -1,0 +1,46 @@
+//! One cursor for the versions of many keys. PURE over a snapshot.
+//!
+//! Opening a cursor costs as much as a seek, and a seek as much as several steps. Keys that come in order mostly need neither.
+
+use proto::{Cf, KeyRange};
+use raftstore::engine::{Cursor, EngineError, Snapshot};
+
+use super::scan::STEPS_BEFORE_SEEK;
+use crate::codec;
+
+/// An engine key and its value.
+type Record<'a> = (&'a [u8], &'a [u8]);
+
+/// A cursor over the versions of the keys of one range, which remembers where it is.
+pub(super) struct Along<'a> {
+    cursor: Box<dyn Cursor + 'a>,
+    range: KeyRange,
+    stands: bool,
+    /// No record lies from this engine key up to the cursor's place. `None` when no such key is known.
+    floor: Option<Vec<u8>>,
+}
+
+impl<'a> Along<'a> {
+    /// For the user keys from `first` to `last`.
+    pub(super) fn new(snapshot: &'a dyn Snapshot, first: &[u8], last: &[u8]) -> Self {
+        let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
+        Along { cursor: snapshot.cursor(Cf::Data, &range.start, &range.end), range, stands: false, floor: None }
+    }
+
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
+        self.range.contains(key)
+    }
+
+    /// Goes to the first record at or behind `target`, and returns it.
+    pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
+        let (is_ahead, mut steps) = (self.floor.as_deref().is_some_and(|floor| floor <= target), 0);
+        while is_ahead && self.stands && self.cursor.key() < target && steps < STEPS_BEFORE_SEEK {
+            (self.stands, steps) = (self.cursor.next()?, steps + 1);
+        }
+        if !is_ahead || (self.stands && self.cursor.key() < target) {
+            self.stands = self.cursor.seek(target)?;
+        }
+        target.clone_into(self.floor.get_or_insert_default());
+        Ok(self.stands.then(|| (self.cursor.key(), self.cursor.value())))
+    }
+}
