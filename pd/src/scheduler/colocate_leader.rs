@@ -26,8 +26,8 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
         }
     }
     // A new PD forgets the operators, and for how long a store has been silent.
-    let is_quiet = plans.is_empty()
-        && survey.operators.running().len() == 0
+    let is_quiet = survey.borders == 0
+        && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));
     let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled());
     plans.extend(pd.filter_map(|view| homewards(&survey, view)));
