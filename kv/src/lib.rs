@@ -85,6 +85,6 @@ pub use proto::wire::RowLockMode;
 /// Of a monotonic clock; `sql` measures its leases and time-outs with it.
 pub use raftstore::{Instant, MonotonicClock};
 pub use run::{Rows, Run};
-pub use service::{PastReads, Service};
+pub use service::{Drained, PastReads, Service};
 pub use space::{SpaceError, Spaces};
 pub use store::RegionStore;

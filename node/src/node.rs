@@ -342,7 +342,8 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>) {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
-        let steps = Steps::new(running.store.clone(), engine.clone(), running.load.clone(), clock.clone(), spawn);
+        let serving = (running.store.clone(), running.door.service.clone());
+        let steps = Steps::new(serving, engine.clone(), running.load.clone(), clock.clone(), spawn);
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,

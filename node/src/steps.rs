@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use proto::{
     KeyRange, Peer, PeerId, Region, RegionId, StoreId,
     wire::{
-        NewRegionIds, PeerChangeStep, RegionStep, SplitBy, SplitStep, StepFailure, peer_change_step, region_step::Kind,
+        NewRegionIds, PeerChangeStep, RegionStep, SplitBy, SplitStep, StepFailure, TransferLeaderStep,
+        peer_change_step, region_step::Kind,
     },
 };
 use raftstore::{AdminError, NewRegion, PeerChange, StoreHandle, Target, engine::Engine};
@@ -49,6 +50,7 @@ fn refused(reason: impl Into<String>) -> Failed {
 /// Runs steps.
 pub struct Steps {
     store: StoreHandle,
+    service: kv::Service,
     engine: Arc<dyn Engine>,
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
@@ -63,14 +65,14 @@ pub struct Steps {
 impl Steps {
     /// Over this node's store.
     pub fn new(
-        store: StoreHandle,
+        (store, service): (StoreHandle, kv::Service),
         engine: Arc<dyn Engine>,
         load: Arc<LoadMeter>,
         clock: Arc<dyn Clock>,
         spawn: Arc<dyn Spawn>,
     ) -> Arc<Steps> {
         let (running, failures) = (Mutex::default(), Mutex::default());
-        Arc::new(Steps { store, engine, load, clock, spawn, running, failures, ended: watch::Sender::new(0) })
+        Arc::new(Steps { store, service, engine, load, clock, spawn, running, failures, ended: watch::Sender::new(0) })
     }
 
     /// Fires when a step has ended.
@@ -121,7 +123,7 @@ impl Steps {
                 let changes: Result<Vec<_>, _> = change.changes.into_iter().map(peer_change).collect();
                 self.store.change_peers(&target, changes?).await?;
             }
-            Some(Kind::TransferLeader(to)) => self.store.transfer_leader(&target, StoreId(to.to_store)).await?,
+            Some(Kind::TransferLeader(transfer)) => self.transfer_leader(&target, transfer).await?,
             Some(Kind::Split(split)) => self.split(&target, split).await?,
             Some(Kind::Merge(merge)) => {
                 let into = merge.into.map(Region::try_from).ok_or_else(|| refused("a merge without its target"))?;
@@ -132,9 +134,23 @@ impl Steps {
         Ok(())
     }
 
-    async fn split(&self, target: &Target, step: SplitStep) -> Result<(), Failed> {
+    fn region(&self, target: &Target) -> Result<Arc<Region>, Failed> {
         let status = self.store.status(target.region);
-        let region = status.map(|r| r.view.region.clone()).ok_or_else(|| refused("the region is not here"))?;
+        status.map(|r| r.view.region.clone()).ok_or_else(|| refused("the region is not here"))
+    }
+
+    async fn transfer_leader(&self, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
+        let region = self.region(target)?;
+        let held = || refused("transactions hold row locks in the region");
+        let _drained = match step.spares_row_locks {
+            true => Some(self.service.drain_row_locks(&region).await.ok_or_else(held)?),
+            false => None,
+        };
+        Ok(self.store.transfer_leader(target, StoreId(step.to_store)).await?)
+    }
+
+    async fn split(&self, target: &Target, step: SplitStep) -> Result<(), Failed> {
+        let region = self.region(target)?;
         let keys = match SplitBy::try_from(step.by) {
             Ok(SplitBy::Keys) => step.keys,
             Ok(SplitBy::Size) => self.keys_by_size(&region, step.ids.len()).await?,

@@ -27,7 +27,7 @@ mod wait_edges;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proto::{RegionId, Term, Timestamp, wire::RowLockMode};
+use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
 pub use wait_edges::Wait;
@@ -161,6 +161,12 @@ impl RowLocks {
         (entry.label, entry.twin) = (label, twin);
         entry.keys.insert(key.clone());
         claimed
+    }
+
+    /// The transactions that hold a row of `range`, or wait for one.
+    pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
+        let rows = self.rows.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
+        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue)).map(|part| part.owner).collect()
     }
 
     /// A written lock of `holder` stands on a row that `claimant` was given: the holder goes before it, until then if nothing is

@@ -156,6 +156,10 @@ impl Call<'_> {
             Taken::Full => {
                 return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
+            Taken::Gated => {
+                clock.sleep(super::drain::POLL).await;
+                return Ok(Row::Waiting);
+            }
             Taken::Waits(waiting) => waiting,
         };
         match request.policy() {

@@ -23,6 +23,7 @@
 
 mod blocks;
 mod callers;
+mod drain;
 mod load;
 mod locking;
 mod past;
@@ -68,6 +69,7 @@ use crate::{
 };
 
 use callers::{Caller, Callers};
+pub use drain::Drained;
 pub use past::PastReads;
 use pd_time::PdTime;
 use rows::Rows;

@@ -1,7 +1,7 @@
 //! Waiting for row locks: the driver of `row_locks.rs`, and the messenger of `deadlock.rs`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot};
 use parking_lot::Mutex;
-use proto::{Timestamp, wire, wire::RowLockMode};
+use proto::{KeyRange, RegionId, Timestamp, wire, wire::RowLockMode};
 use raftstore::Instant;
 
 use crate::{
@@ -38,6 +38,8 @@ struct State {
     locks: RowLocks,
     waiting: BTreeMap<(Timestamp, Bytes), Call>,
     next: u64,
+    /// Regions whose leadership is about to move (`drain.rs`), with the youngest transaction that may still claim a row there.
+    gates: BTreeMap<RegionId, Timestamp>,
 }
 
 /// How one that waits is called.
@@ -59,6 +61,8 @@ pub(super) enum Taken {
     Held,
     Waits(Waiting),
     Full,
+    /// The region's leadership is about to move.
+    Gated,
 }
 
 /// A place in a row's queue. Dropping it keeps the place: whoever asks again before it runs out stands where it stood.
@@ -101,22 +105,48 @@ impl Rows {
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: Place, claim: Claim) -> Taken {
         let now = self.clock.now();
         let name = (claim.owner, key.clone());
-        let taken = self.change(|state, grants| match state.locks.claim(key, place, claim, now, grants) {
-            Claimed::Held => Taken::Held,
-            Claimed::Full => Taken::Full,
-            Claimed::Waits => {
-                let (sender, woken) = oneshot::channel();
-                state.next += 1;
-                let id = state.next;
-                // An earlier request for the same that still waits is answered "ask again".
-                state.waiting.insert(name.clone(), Call { id, sender });
-                Taken::Waits(Waiting { rows: self.clone(), name, id, woken })
+        let taken = self.change(|state, grants| {
+            if state.gates.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
+                return Taken::Gated;
+            }
+            match state.locks.claim(key, place, claim, now, grants) {
+                Claimed::Held => Taken::Held,
+                Claimed::Full => Taken::Full,
+                Claimed::Waits => {
+                    let (sender, woken) = oneshot::channel();
+                    state.next += 1;
+                    let id = state.next;
+                    // An earlier request for the same that still waits is answered "ask again".
+                    state.waiting.insert(name.clone(), Call { id, sender });
+                    Taken::Waits(Waiting { rows: self.clone(), name, id, woken })
+                }
             }
         });
         if let Taken::Waits(_) = taken {
             self.report_waits();
         }
         taken
+    }
+
+    /// The transactions that hold a row of `range`, or wait for one.
+    pub(super) fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
+        let now = self.clock.now();
+        self.change(|state, _| {
+            state.locks.sweep(now);
+            state.locks.owners_in(range)
+        })
+    }
+
+    /// Lets no transaction claim a row of a region that is younger than all owners there. True: there are none, and nobody gets in.
+    pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
+        let mut state = self.state.lock();
+        let youngest = state.locks.owners_in(range).last().copied();
+        state.gates.insert(region, youngest.unwrap_or(Timestamp::ZERO));
+        youngest.is_none()
+    }
+
+    pub(super) fn open_gate(&self, region: RegionId) {
+        self.state.lock().gates.remove(&region);
     }
 
     /// A written lock stands on a row that was granted: its owner goes first, for so long.

@@ -47,7 +47,10 @@ impl fmt::Display for Step {
 pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Cluster) -> Option<RegionStep> {
     use region_step::Kind;
     let kind = match op.plan.steps.get(index)? {
-        Step::TransferLeader { to } => Kind::TransferLeader(TransferLeaderStep { to_store: to.0 }),
+        Step::TransferLeader { to } => {
+            let spares_row_locks = op.plan.kind == super::Kind::Improve && op.plan.steps.len() == 1;
+            Kind::TransferLeader(TransferLeaderStep { to_store: to.0, spares_row_locks })
+        }
         Step::Split { by, ids } => {
             let ids = ids.iter().map(|child| wire::NewRegionIds {
                 region_id: child.region.0,

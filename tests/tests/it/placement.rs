@@ -391,21 +391,40 @@ async fn the_cluster_is_seen_as_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_follow_the_gateway_that_uses_them() {
+async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
     let cluster = Cluster::start_ready(3).await;
     let first = &cluster.nodes()[0];
+    first.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     fill(first, 100).await;
-    let leader =
-        || first.ctl(&["region", "list", "--table", "filled"])?[0]["leader_store"].as_u64().context("no leader");
-    for node in &cluster.nodes()[1..] {
-        let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
-        wait::until("the gateway's store leads", CHANGE_LIMIT, || async {
-            for id in 0..200 {
-                client.simple_query(&format!("SELECT body FROM filled WHERE id = {id}")).await?;
-            }
-            ensure!(leader()? == store, "store {} leads", leader()?);
-            Ok(())
-        })
-        .await;
-    }
+    let region = || anyhow::Ok(first.ctl(&["region", "list", "--table", "filled"])?[0].clone());
+    let holder = first.connect().await.unwrap();
+    let is_follower = |node: &&Node| region().unwrap()["leader_store"] != store_of(first, node).unwrap();
+    let node = cluster.nodes().iter().find(is_follower).unwrap();
+    let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
+    // Each of these transactions has nothing but a lock, so it fails if the lock is lost.
+    let load = async || {
+        for id in 2..100 {
+            let lock = format!("BEGIN; SELECT id FROM filled WHERE id = {id} FOR UPDATE");
+            client.batch_execute(&lock).await.expect("locks");
+            client.batch_execute("COMMIT").await.expect("the lock has stood");
+        }
+    };
+    holder.batch_execute("BEGIN; SELECT FROM filled WHERE id = 1 FOR UPDATE").await.unwrap();
+    let refusals = || {
+        let operators = first.ctl(&["operator", "list", "--all", "--region", &region()?["id"].to_string()])?;
+        anyhow::Ok(operators.to_string().matches("hold row locks").count())
+    };
+    wait::until("a transfer is refused", CHANGE_LIMIT, || async {
+        load().await;
+        ensure!(refusals()? > 0, "none yet");
+        Ok(())
+    })
+    .await;
+    holder.batch_execute("COMMIT").await.expect("the long lock has stood");
+    wait::until("the gateway's store leads", MOVE_LIMIT, || async {
+        load().await;
+        ensure!(region()?["leader_store"] == store, "{}", region()?);
+        Ok(())
+    })
+    .await;
 }
