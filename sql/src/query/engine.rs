@@ -11,7 +11,7 @@ use std::{
 
 use datafusion::{
     catalog::{TableFunction, TableFunctionArgs, TableProvider},
-    common::{DFSchema, Result},
+    common::{DFSchema, Result, tree_node::TreeNode},
     config::{ConfigNonZeroUsize, ConfigOptions},
     execution::{
         SessionState, SessionStateBuilder, SessionStateDefaults, TaskContext,
@@ -20,7 +20,7 @@ use datafusion::{
         runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
     },
     functions_aggregate::{count::count_udaf, sum::sum_udaf},
-    logical_expr::{Expr, LogicalPlan},
+    logical_expr::{Expr, JoinType, LogicalPlan},
     optimizer::Optimizer,
     physical_expr::PhysicalExpr,
     physical_optimizer::optimizer::PhysicalOptimizer,
@@ -36,11 +36,13 @@ use super::{binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner,
 pub const TARGET_PARTITIONS: usize = 4;
 /// Most memory that a sort keeps for merging what it has written to disk.
 const MERGE_BYTES: usize = 10 << 20;
+/// Passes of the logical optimizer at most: DataFusion's default.
+const PASSES: usize = 3;
 /// Rows of a batch between operators.
 const BATCH_ROWS: usize = 4096;
 
 /// Optimizer rules that find nothing in the binder's plans. Each would walk every plan, the logical ones up to three times.
-const IDLE_RULES: [&str; 9] = [
+const IDLE_RULES: [&str; 10] = [
     // The binder makes neither set comparisons nor accesses to fields of structs.
     "rewrite_set_comparison",
     "extract_leaf_expressions",
@@ -50,7 +52,8 @@ const IDLE_RULES: [&str; 9] = [
     "unions_to_filter",
     "HashJoinBuffering",
     "FilterPushdown(Post)",
-    // A region scan has no exact statistics, and takes no order from above.
+    // A region scan has no exact statistics, and takes neither an order nor a physical filter from above.
+    "FilterPushdown",
     "aggregate_statistics",
     "PushdownSort",
 ];
@@ -90,6 +93,8 @@ pub fn background() -> Option<&'static Handle> {
 struct Engine {
     /// The binder has decided all types: nothing is coerced.
     state: SessionState,
+    /// For plans whose joins have their smaller input on the left: one hash table for all partitions, so the larger input is not copied.
+    ordered: SessionState,
     runtime: Arc<RuntimeEnv>,
     series: Arc<TableFunction>,
 }
@@ -120,6 +125,10 @@ impl Engine {
         let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
         logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
+        // The rule stands in the list twice. Its second run finds only projections above limits.
+        if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
+            physical.remove(second);
+        }
         // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
         let state = SessionStateBuilder::new()
             .with_config(config)
@@ -128,13 +137,17 @@ impl Engine {
             .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
             .with_optimizer_rules(logical)
-            .with_physical_optimizer_rules(physical)
+            .with_physical_optimizer_rules(physical.clone())
             .build();
+        physical.retain(|rule| rule.name() != "join_selection");
+        let mut ordered =
+            SessionStateBuilder::new_from_existing(state.clone()).with_physical_optimizer_rules(physical).build();
+        ordered.config_mut().options_mut().optimizer.repartition_joins = false;
         let series = SessionStateDefaults::default_table_functions()
             .into_iter()
             .find(|function| function.name() == "generate_series")
             .expect("DataFusion has the function");
-        Engine { state, runtime, series }
+        Engine { state, ordered, runtime, series }
     }
 }
 
@@ -156,6 +169,8 @@ pub fn options() -> ConfigOptions {
     options.sql_parser.default_null_ordering = "nulls_max".into();
     // `ordered` keeps the sorts of subqueries.
     options.sql_parser.enable_subquery_sort_elimination = false;
+    // `optimise` decides about further passes.
+    options.optimizer.max_passes = 1;
     // Filters that change while a plan runs would stay in a plan that is cached and runs again.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are cut into partitions by regions already; dealing out the rows of a point look-up costs more than it brings.
@@ -171,11 +186,29 @@ pub fn series(arguments: &[Expr]) -> Result<Arc<dyn TableProvider>> {
 }
 
 /// Optimises a plan of the binder.
-pub fn optimise(plan: &LogicalPlan) -> Result<LogicalPlan> {
+pub fn optimise(mut plan: LogicalPlan) -> Result<LogicalPlan> {
     PLANNER_RUNS.fetch_add(1, Ordering::Relaxed);
     let mut state = ENGINE.state.clone();
     state.mark_start_execution();
-    state.optimize(plan)
+    for _ in 0..PASSES {
+        plan = state.optimizer().optimize(plan, &state, |_, _| {})?;
+        if !plan.exists(|node| Ok(may_improve(node)))? {
+            break;
+        }
+    }
+    Ok(plan)
+}
+
+/// Whether another pass of the optimizer may find something at this node. After one pass most plans have their filters at the scans and only equi-joins.
+fn may_improve(node: &LogicalPlan) -> bool {
+    match node {
+        LogicalPlan::TableScan(_) | LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => {
+            false
+        }
+        LogicalPlan::Filter(filter) => !matches!(*filter.input, LogicalPlan::TableScan(_)),
+        LogicalPlan::Join(join) => join.on.is_empty() || join.filter.is_some() || join.join_type != JoinType::Inner,
+        _ => true,
+    }
 }
 
 /// How often a statement was planned since the process started: flat while cached plans are used.
@@ -191,9 +224,7 @@ pub fn physical_plans() -> u64 {
 /// The physical plan of an optimised logical one, whose holes read from `slot`. `ordered`: each join has its smaller input on the left.
 pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<Arc<dyn ExecutionPlan>> {
     PHYSICAL_RUNS.fetch_add(1, Ordering::Relaxed);
-    let mut state = state_with(slot);
-    // One hash table for all partitions: the larger input is then not copied.
-    state.config_mut().options_mut().optimizer.repartition_joins = !ordered;
+    let state = state_with(if ordered { &ENGINE.ordered } else { &ENGINE.state }, slot);
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
         Arc::new(ValuesPlanner),
         Arc::new(LookupPlanner),
@@ -205,11 +236,11 @@ pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<
 
 /// Compiles one expression over rows of `schema`; its holes read from `slot`.
 pub fn physical_expr(expr: Expr, schema: &DFSchema, slot: &Slot) -> Result<Arc<dyn PhysicalExpr>> {
-    state_with(slot).create_physical_expr(expr, schema)
+    state_with(&ENGINE.state, slot).create_physical_expr(expr, schema)
 }
 
-fn state_with(slot: &Slot) -> SessionState {
-    let mut state = ENGINE.state.clone();
+fn state_with(state: &SessionState, slot: &Slot) -> SessionState {
+    let mut state = state.clone();
     state.config_mut().options_mut().extensions.insert(slot.clone());
     state.mark_start_execution();
     state
@@ -217,7 +248,7 @@ fn state_with(slot: &Slot) -> SessionState {
 
 /// What a running plan has: settings, memory, no registries. Functions that wait find their run's slot here.
 pub fn task_context(slot: &Slot) -> Arc<TaskContext> {
-    Arc::new(task(state_with(slot).config().clone(), &ENGINE.runtime))
+    Arc::new(task(state_with(&ENGINE.state, slot).config().clone(), &ENGINE.runtime))
 }
 
 #[cfg(test)]
@@ -230,5 +261,7 @@ mod tests {
         let names =
             Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
         assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");
+        assert_eq!(names.iter().filter(|name| **name == "ProjectionPushdown").count(), 2);
+        assert_eq!(ENGINE.ordered.physical_optimizers().len() + 1, ENGINE.state.physical_optimizers().len());
     }
 }

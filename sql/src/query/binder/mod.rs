@@ -147,7 +147,7 @@ impl Plan {
         };
         let logical = caught(|| {
             let plan = separate(plan, &mut Numbers::default())?;
-            join_order::order(run::cut(engine::optimise(&plan)?)?)
+            join_order::order(run::cut(engine::optimise(plan)?)?)
         })?;
         let (ordered, logical) = logical.map(|plan| (plan.transformed, plan.data)).map_err(planned)?;
         let joins = logical.exists(several).map_err(planned)?;
