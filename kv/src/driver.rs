@@ -114,6 +114,10 @@ pub trait Clock: MonotonicClock {
 pub trait Spawn: Send + Sync + 'static {
     /// Runs `task` to its end.
     fn spawn(&self, task: BoxFuture<'static, ()>);
+    /// The same at the caller's priority, for a task that only the caller waits for.
+    fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
+        self.spawn(task);
+    }
 }
 
 /// What the store-side half of a scan made of a page of rows.

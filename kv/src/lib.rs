@@ -47,7 +47,7 @@
 //! - **A lost answer** is asked for again: every request recognises its own traces. If the outcome of a commit can't be
 //!   learnt before the deadline it is reported as unknown, never as a failure ([`client::committer`]).
 //!
-//! Pure, in the sense of the design (no clock, no lock, no `async`): [`blocks`], [`codec`], [`mvcc`], [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`],
+//! Pure, in the sense of the design (no clock, no lock, no `async`): [`blocks`], [`row_cache`], [`codec`], [`mvcc`], [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`],
 //! [`client::region_map`], [`client::committer`], `client::reads`. Around them [`Service`] and [`Client`] do the waiting and sending.
 //!
 //! What it does not do: it knows no rows and no tables; it never dials a socket.
@@ -67,6 +67,7 @@ pub mod local;
 pub mod mvcc;
 mod newest;
 pub mod planted;
+pub mod row_cache;
 pub mod row_locks;
 mod run;
 pub mod service;
@@ -84,7 +85,8 @@ pub use error::Error;
 pub use proto::wire::RowLockMode;
 /// Of a monotonic clock; `sql` measures its leases and time-outs with it.
 pub use raftstore::{Instant, MonotonicClock};
+pub use row_cache::RowCacheLimits;
 pub use run::{Rows, Run};
-pub use service::{Drained, PastReads, Service};
+pub use service::{CacheLimits, Drained, PastReads, Service};
 pub use space::{SpaceError, Spaces};
 pub use store::RegionStore;

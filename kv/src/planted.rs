@@ -57,6 +57,8 @@ pub enum Planted {
     ForgetNewestReads,
     /// Store: newer versions are not laid over a column block.
     StaleBlock,
+    /// Store: the row cache answers a read with a version above the read's timestamp.
+    CachedFromTheFuture,
 }
 
 /// The bug of a client or of a service, if it has one.

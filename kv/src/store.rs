@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proto::{Batch, Epoch, KeyRange, Region, RegionId, Timestamp, wire::RegionError};
 use raftstore::{
     ProposeError, RegionSnapshot, ReplicaStatus, StoreHandle, Target,
-    engine::{EngineError, Snapshot, SortedRecords},
+    engine::{EngineError, Observer, Snapshot, SortedRecords},
 };
 
 /// A store that holds replicas of regions.
@@ -16,6 +16,10 @@ use raftstore::{
 pub trait RegionStore: Send + Sync + 'static {
     /// A current view, without waiting: `None` when the lease has run out and [`RegionStore::snapshot`] must ask the quorum.
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>>;
+    /// The region, if this store holds its lease now. The state then has all acknowledged writes of the region.
+    fn leased(&self, target: &Target) -> Option<Arc<Region>>;
+    /// Tells `observer` of every change to the state from now on.
+    fn observe(&self, observer: Arc<dyn Observer>);
     /// A current view; under the lease at once, otherwise by ReadIndex.
     async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError>;
     /// Waits until the replica here knows who leads the region and no merge of it is under way, or it is not here any more.
@@ -47,6 +51,12 @@ pub trait RegionStore: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionStore for StoreHandle {
+    fn leased(&self, target: &Target) -> Option<Arc<Region>> {
+        StoreHandle::leased(self, target)
+    }
+    fn observe(&self, observer: Arc<dyn Observer>) {
+        StoreHandle::observe(self, observer);
+    }
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
         StoreHandle::approximate_bytes(self, range)
     }

@@ -82,8 +82,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// The client's behaviour.
     pub client: kv::ClientConfig,
-    /// Bounds of the column blocks.
-    pub blocks: kv::BlockLimits,
+    /// Bounds of the column blocks and of the row cache.
+    pub caches: kv::CacheLimits,
     /// While this node is PD: how often the replicas of one region are compared. Zero: never.
     pub verify_every: Duration,
     /// What PD strives for, when this node is PD; the same on every node.
@@ -291,7 +291,7 @@ impl Node {
         pd.set_local((sender.store, sender.boot_id), role.clone());
         let regions = Arc::new(store.clone());
         let service = kv::Service::new(regions, Arc::new(pd.clone()), clock.clone(), spawn.clone(), scan.clone())
-            .with_blocks(self.config.blocks)
+            .with_caches(self.config.caches)
             .plant(self.config.client.plant);
         let verifier = Arc::new(Verifier {
             cluster,

@@ -4,9 +4,19 @@
 
 use bytes::Bytes;
 
-use crate::wire::{self, op::Kind};
+use crate::{
+    KeyRange,
+    wire::{self, op::Kind},
+};
 
 pub use crate::wire::Cf;
+
+impl wire::Ingest {
+    /// A range with all user keys of the file.
+    pub fn range(&self) -> KeyRange {
+        KeyRange::new(self.first_key.clone(), [&self.last_key[..], &[0]].concat())
+    }
+}
 
 /// Mutations of one proposal, applied in order and all at once.
 #[derive(Clone, Debug, Default, PartialEq)]

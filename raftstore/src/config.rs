@@ -22,6 +22,8 @@ pub struct StoreConfig {
     pub boot_id: u64,
     /// Whether regions that nobody uses go to sleep.
     pub hibernates: bool,
+    /// A follower that the quorum does not need gets one frame of appends in this time. Zero sends each append at once.
+    pub spare_pause: Duration,
     /// How much log is kept.
     pub log: LogBounds,
     /// What was applied may stay unsynced in the state engine for this long; a restart replays it from the log, which
@@ -49,6 +51,7 @@ impl StoreConfig {
             clock_drift: Duration::from_millis(50),
             boot_id: seed,
             hibernates: true,
+            spare_pause: Duration::from_millis(5),
             log: LogBounds::default(),
             sync_every: Duration::from_secs(10),
             seed,

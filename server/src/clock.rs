@@ -90,6 +90,10 @@ impl kv::Spawn for Tasks {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.run("background", task);
     }
+
+    fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
+        Tasks(self.0.clone(), Handle::try_current().unwrap_or_else(|_| self.1.clone())).spawn(task);
+    }
 }
 
 /// Runs work that computes or blocks on a thread of its own, so that sessions do not wait behind it.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | sorts, aggregates, joins | 1/4 | spill to disk, or 53200 |
 //! | column blocks | 1/4 | scans read the row store |
+//! | row cache | 1/16 | eviction |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
 //! | long messages of clients | 1/8 | 53200 |
@@ -94,8 +95,12 @@ impl Budget {
         self.bytes / 4
     }
     /// For one node.
-    pub fn blocks(self) -> kv::BlockLimits {
-        kv::BlockLimits { memory_bytes: self.bytes / 4 / self.nodes, ..Default::default() }
+    pub fn caches(self) -> kv::CacheLimits {
+        let own = self.bytes / self.nodes;
+        kv::CacheLimits {
+            blocks: kv::BlockLimits { memory_bytes: own / 4, ..Default::default() },
+            rows: kv::RowCacheLimits { memory_bytes: own / 16, ..Default::default() },
+        }
     }
     /// For one node.
     pub fn rocks(self) -> RocksOptions {
@@ -107,7 +112,7 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// From now on growing transactions get 53200 near the limit, after `node` has dropped its column blocks.
+    /// From now on growing transactions get 53200 near the limit, after `node` has dropped its column blocks and its row cache.
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.refuse_at.store(self.bytes / 8 * REFUSE_AT_EIGHTHS, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -152,7 +157,7 @@ impl sql::memory::Meter for Process {
             return false;
         }
         for node in self.nodes.lock().iter().filter_map(Weak::upgrade) {
-            node.kv_service().into_iter().for_each(kv::Service::drop_blocks);
+            node.kv_service().into_iter().for_each(kv::Service::drop_caches);
         }
         lacks_after_purge()
     }

@@ -57,6 +57,11 @@ fn process(look: &Look, server: &Server) {
         "Memory of the column blocks.",
         server.node.kv_service().map_or(0, kv::Service::block_bytes) as u64,
     );
+    look.gauge(
+        "row_cache_bytes",
+        "Memory of the row cache.",
+        server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,
+    );
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
         look.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }

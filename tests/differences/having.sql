@@ -24,3 +24,5 @@ SELECT b FROM t WHERE NOT EXISTS (SELECT count(*) FROM t u WHERE u.a = t.a + 2 H
 SELECT b FROM t WHERE 0 IN (SELECT count(*) FROM t u WHERE u.a = t.a + 2 HAVING count(*) < t.a);
 SELECT b, (SELECT count(*) FROM t u WHERE u.a = t.a + 2 GROUP BY u.a HAVING count(*) > t.a) FROM t;
 SELECT b, (SELECT c FROM (SELECT count(*) AS c FROM t u WHERE u.a = t.a + 2) q WHERE c > t.a) FROM t;
+SELECT b FROM t WHERE a IN (SELECT u.a FROM t u GROUP BY u.a HAVING sum(u.b) > 1);
+SELECT b FROM t WHERE NOT EXISTS (SELECT FROM t u WHERE u.a = t.a GROUP BY u.b HAVING count(*) > t.a);

@@ -8,8 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use proto::{Batch, Cf, Epoch, KeyRange, RegionId, Term, wire::op::Kind};
-use raftstore::Instant;
+use proto::{Cf, KeyRange};
+use raftstore::{Instant, engine::WriteOp};
 
 use super::{Block, BlockLimits};
 use crate::{codec, mvcc::lock};
@@ -18,17 +18,6 @@ use crate::{codec, mvcc::lock};
 const PROTECTED_FOR: Duration = Duration::from_secs(30);
 /// Memory of a changed key beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
-
-/// A time in which this store alone has written a region.
-pub type Leadership = (RegionId, Epoch, Term);
-
-/// What an operation of a batch may change for readers.
-pub enum Written {
-    /// One user key.
-    Key(Bytes),
-    /// Any key of a range.
-    Range(KeyRange),
-}
 
 /// What the cache has at the start of a range.
 pub enum Found {
@@ -40,7 +29,6 @@ pub enum Found {
 
 struct Entry {
     block: Arc<Block>,
-    leadership: Leadership,
     changed: BTreeSet<Bytes>,
     bytes: usize,
     used: Instant,
@@ -55,27 +43,6 @@ pub struct BlockCache {
     /// The keys that were written in a range since the watch began. A watch that overflows is removed.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
-}
-
-impl Written {
-    /// The changes of a batch. A removed lock is none: its key has been marked since the lock was written.
-    pub fn by(batch: &Batch) -> Vec<Written> {
-        let written = |kind: &Kind| match kind {
-            Kind::Put(put) if put.cf() == Cf::Data => {
-                Some(Written::Key(put.key.slice(..put.key.len().saturating_sub(codec::TS_LEN))))
-            }
-            Kind::Put(put) => (!lock::is_rollback(&put.value)).then(|| Written::Key(put.key.clone())),
-            Kind::Move(moved) => Some(Written::Key(moved.from_key.clone())),
-            Kind::DeleteRange(range) => {
-                Some(Written::Range(KeyRange::new(range.start_key.clone(), range.end_key.clone())))
-            }
-            Kind::Ingest(file) => {
-                Some(Written::Range(KeyRange::new(file.first_key.clone(), codec::behind_versions(&file.last_key))))
-            }
-            Kind::Delete(_) | Kind::Mark(_) => None,
-        };
-        batch.ops.iter().filter_map(|op| written(op.kind.as_ref()?)).collect()
-    }
 }
 
 fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
@@ -120,15 +87,11 @@ impl BlockCache {
     }
 
     /// Looks at the start of `range`.
-    pub fn find(&mut self, range: &KeyRange, leadership: Leadership, now: Instant) -> Found {
+    pub fn find(&mut self, range: &KeyRange, now: Instant) -> Found {
         if let Some(entry) = self.holding(&range.start) {
-            if entry.leadership == leadership {
-                entry.used = now;
-                let changed = entry.changed.iter().filter(|key| range.contains(key));
-                return Found::Block(Arc::clone(&entry.block), changed.cloned().collect());
-            }
-            let stale = entry.block.range.start.clone();
-            self.remove(&stale);
+            entry.used = now;
+            let changed = entry.changed.iter().filter(|key| range.contains(key));
+            return Found::Block(Arc::clone(&entry.block), changed.cloned().collect());
         }
         let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
         Found::Gap(KeyRange::new(
@@ -138,7 +101,7 @@ impl BlockCache {
     }
 
     /// Keeps a block that was made under `watch`, in place of the blocks that it overlaps. Without room the block is not kept.
-    pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], leadership: Leadership, now: Instant) {
+    pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
         let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
             return;
         };
@@ -146,30 +109,41 @@ impl BlockCache {
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
         }
-        let entry =
-            Entry { block: Arc::clone(block), leadership, changed: BTreeSet::new(), bytes: block.bytes, used: now };
+        let entry = Entry { block: Arc::clone(block), changed: BTreeSet::new(), bytes: block.bytes, used: now };
         self.bytes += entry.bytes;
         self.entries.insert(block.range.start.clone(), entry);
         changed.iter().chain(&since).for_each(|key| self.mark(key));
     }
 
-    /// A batch has been applied, or may have been.
-    pub fn written(&mut self, written: &[Written]) {
-        for written in written {
-            match written {
-                Written::Key(key) => {
-                    self.mark(key);
-                    self.watches.retain(|_, (range, keys)| {
-                        keys.extend(range.contains(key).then(|| key.clone()));
-                        keys.len() <= self.limits.most_changed()
-                    });
+    /// The engine has written a batch. A removed lock marks nothing: its key has been marked since the lock was written.
+    pub fn written(&mut self, ops: &[WriteOp]) {
+        if self.entries.is_empty() && self.watches.is_empty() {
+            return;
+        }
+        for op in ops {
+            match op {
+                WriteOp::Put(Cf::Data, key, _) => self.key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.key_written(key),
+                WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
+                    self.forget(&KeyRange::new(start.clone(), end.clone()));
                 }
-                Written::Range(range) => {
-                    self.remove_in(range);
-                    self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());
-                }
+                WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(Cf::Meta, ..) => {}
             }
         }
+    }
+
+    /// Any key of `range` may have changed.
+    pub fn forget(&mut self, range: &KeyRange) {
+        self.remove_in(range);
+        self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());
+    }
+
+    fn key_written(&mut self, key: &[u8]) {
+        self.mark(key);
+        self.watches.retain(|_, (range, keys)| {
+            keys.extend(range.contains(key).then(|| Bytes::copy_from_slice(key)));
+            keys.len() <= self.limits.most_changed()
+        });
     }
 
     fn mark(&mut self, key: &[u8]) {

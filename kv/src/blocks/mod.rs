@@ -6,12 +6,12 @@
 //!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
 //! ```
 //!
-//! The first scan of a range builds its blocks; `sql` sends such a scan when it has analysed a table. A scan that finds many changed keys folds them into a new block.
+//! The first scan of a range builds its blocks; `sql` sends such a scan after a bulk load and after ANALYZE. A scan that finds many changed keys folds them into a new block.
 //!
 //! Invariant: for a key that is not among the changed keys, the block has what every later snapshot has.
 //!
-//! - A block counts only in the term and the epoch in which it was built. Then all writes to its range pass this store's kv service.
-//! - A write marks its keys when it has been applied, before its latches and in-memory locks go. No read must see the write earlier.
+//! - The engine reports every write of this store, so a block outlives splits, merges and changes of the leader.
+//! - A write marks its keys before it counts as applied, so before its latches and in-memory locks go. No read must see the write earlier.
 //! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
@@ -21,7 +21,7 @@ mod block;
 mod cache;
 
 pub use block::{Block, Layer, Read};
-pub use cache::{BlockCache, Found, Leadership, Written};
+pub use cache::{BlockCache, Found};
 
 /// Bounds of a store's column blocks.
 #[derive(Clone, Copy, Debug)]

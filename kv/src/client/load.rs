@@ -1,15 +1,16 @@
 //! Bulk loads: sorted runs are written without a transaction, into ranges that no other client reads or writes yet.
 
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, channel::oneshot, future::BoxFuture, stream};
 use proto::{
-    Timestamp,
+    KeyRange, Timestamp,
     wire::{LoadRequest, kv_request::Body, kv_response},
 };
 
 use crate::{Error, Rows, Run, error::Refusal};
 
 use super::{
-    Client,
+    Client, ScanOptions,
     backoff::Backoff,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
@@ -41,15 +42,37 @@ impl Client {
 
     /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
     pub fn load_in_background(&self, rows: Rows, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
-        let (client, (done, outcome)) = (self.clone(), oneshot::channel());
-        let load = async move {
+        let client = self.clone();
+        self.in_background(async move {
             let run = rows.sort()?;
             // An earlier commit may have the very next timestamp of PD. The load must lie above that commit.
             client.timestamp().await?;
             let txn = client.begin().await?;
             client.load(txn.start_ts(), run, distinct).await
-        };
-        self.inner.spawn.spawn(load.map(|result| drop(done.send(result))).boxed());
+        })
+    }
+
+    /// Has the leaders build the column blocks of `range` for a push-down, in a background task. Stores without spare memory build none.
+    pub fn build_blocks_in_background(
+        &self,
+        range: KeyRange,
+        pushdown: Bytes,
+    ) -> BoxFuture<'static, Result<(), Error>> {
+        let client = self.clone();
+        self.in_background(async move {
+            let (reader, pushdown) = (client.begin().await?, Some(pushdown));
+            let mut scan = reader.scan(ScanOptions { range, pushdown, keys_only: true, ..ScanOptions::default() });
+            while scan.next_page().await?.is_some() {}
+            Ok(())
+        })
+    }
+
+    fn in_background(
+        &self,
+        work: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<(), Error>> {
+        let (done, outcome) = oneshot::channel();
+        self.inner.spawn.spawn(work.map(|result| drop(done.send(result))).boxed());
         outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 

@@ -168,7 +168,7 @@ impl Scan {
             // Nobody receives when the scan was dropped.
             let _ = send.send(fetch(&client, request, from).await);
         };
-        self.client.inner.spawn.spawn(task.boxed());
+        self.client.inner.spawn.spawn_beside(task.boxed());
     }
 
     /// The store's rows, with our own writes of the covered keys in their place.

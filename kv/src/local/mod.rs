@@ -31,7 +31,7 @@ use proto::{
 };
 use raftstore::{
     Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, Target,
-    engine::{Cf, Engine, EngineError, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
+    engine::{Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
 };
 
 use crate::{
@@ -152,7 +152,10 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
                 ops.push(WriteOp::Put(m.to_cf(), m.to_key, value.into()));
                 ops.push(WriteOp::Delete(from, m.from_key));
             }
-            Some(Kind::Ingest(ingest)) => engine.ingest_file(ingest.cf(), ingest.file)?,
+            Some(Kind::Ingest(ingest)) => {
+                engine.ingest_file(ingest.cf(), ingest.file.clone())?;
+                engine.observer().ingested(&ingest.range());
+            }
             // Nobody else holds the state: there is nothing to compare.
             Some(Kind::Mark(_)) => {}
             None => return Err(EngineError::Corrupt("an operation of no kind".into())),
@@ -178,6 +181,14 @@ impl RegionStore for LocalStore {
 
     async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError> {
         self.try_snapshot(target).expect("a snapshot needs no waiting here")
+    }
+
+    fn leased(&self, target: &Target) -> Option<Arc<Region>> {
+        self.find(target).ok()
+    }
+
+    fn observe(&self, observer: Arc<dyn Observer>) {
+        self.engine.observer().set(observer);
     }
 
     async fn settled(&self, _region: RegionId) {}

@@ -57,6 +57,22 @@ pub struct Newest {
     pub kind: WriteKind,
 }
 
+/// The newest state of a key that has no lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Latest {
+    /// `None` for a key without versions.
+    pub newest: Option<Newest>,
+    /// `None` for a key without a row.
+    pub value: Option<Bytes>,
+}
+
+impl Latest {
+    /// Whether a read at `ts` sees this state.
+    pub fn is_visible_at(&self, ts: Timestamp) -> bool {
+        self.newest.is_none_or(|newest| newest.commit_ts <= ts)
+    }
+}
+
 /// From so many keys on, a request shares one cursor. Fewer keys gain more from the filters that only a cursor for one key can use.
 const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 
@@ -64,22 +80,36 @@ const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     along: Option<RefCell<Along<'a>>>,
+    known: Vec<(Bytes, Latest)>,
 }
 
 impl<'a> Reader<'a> {
     /// Over a view of the engine.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
-        Reader { snapshot, along: None }
+        Reader { snapshot, along: None, known: Vec::new() }
     }
 
     /// The same, for a request that is about `keys`. Any key can be read; many keys are read fastest in their order.
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
         let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
-        Reader { snapshot, along: ends.map(|(first, last)| RefCell::new(Along::new(snapshot, first, last))) }
+        let along = ends.map(|(first, last)| RefCell::new(Along::new(snapshot, first, last)));
+        Reader { along, ..Reader::new(snapshot) }
+    }
+
+    /// The same reader with the state that the snapshot has of some keys, in key order. That spares their look-ups.
+    pub fn knowing(self, known: Vec<(Bytes, Latest)>) -> Self {
+        Reader { known, ..self }
+    }
+
+    fn known(&self, key: &[u8]) -> Option<&Latest> {
+        self.known.binary_search_by(|(known, _)| known[..].cmp(key)).ok().map(|at| &self.known[at].1)
     }
 
     /// The lock on a key.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Fault> {
+        if self.known(key).is_some() {
+            return Ok(None);
+        }
         let Some(record) = self.snapshot.get(Cf::Lock, key)? else { return Ok(None) };
         match lock::decode(key, &record)? {
             LockCfRecord::Lock(lock) => Ok(Some(lock)),
@@ -117,6 +147,9 @@ impl<'a> Reader<'a> {
 
     /// The newest write of a key, of any kind.
     pub fn newest(&self, key: &[u8]) -> Result<Option<Newest>, Fault> {
+        if let Some(known) = self.known(key) {
+            return Ok(known.newest);
+        }
         let mut newest = None;
         self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = Some(Newest { commit_ts, start_ts: version.start_ts, kind: version.kind });
@@ -127,6 +160,9 @@ impl<'a> Reader<'a> {
 
     /// When the key was written last (zero: never), and the value it has now.
     pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), Fault> {
+        if let Some(Latest { newest, value }) = self.known(key) {
+            return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
+        }
         let (mut newest, mut value) = (Timestamp::ZERO, None);
         self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = newest.max(commit_ts);

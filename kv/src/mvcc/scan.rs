@@ -27,7 +27,7 @@ use super::{
 };
 
 /// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
-pub(super) const STEPS_BEFORE_SEEK: usize = 8;
+pub(crate) const STEPS_BEFORE_SEEK: usize = 8;
 /// Rows that are gathered before the locks among them are looked for: opening a cursor costs about as much as reading a few of them.
 const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
 /// And bytes: they stay in the processor's cache.

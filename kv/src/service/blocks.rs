@@ -33,7 +33,7 @@ impl Drop for Watch<'_> {
 impl Call<'_> {
     /// Begins the watch of a scan that can use blocks. Call before the snapshot is taken.
     pub(super) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<Watch<'_>> {
-        let cache = &*self.inner.blocks;
+        let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
             .then(|| Watch { cache, id: cache.lock().watch(range) })
     }
@@ -48,20 +48,24 @@ impl Call<'_> {
     ) -> Result<Option<Reply>, Fault> {
         let Some(scan) = &self.inner.scan else { return Ok(None) };
         let read = Read { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
-        let (leadership, now) = ((snapshot.region.id, snapshot.region.epoch, snapshot.term), self.inner.clock.now());
+        let now = self.inner.clock.now();
         let offer = |(block, changed): (Block, Vec<Bytes>)| {
             let block = Arc::new(block);
-            watch.cache.lock().offer(watch.id, &block, &changed, leadership, now);
+            watch.cache.lock().offer(watch.id, &block, &changed, now);
             (block, changed)
         };
         let limits = watch.cache.lock().limits();
-        let found = watch.cache.lock().find(range, leadership, now);
+        let found = watch.cache.lock().find(range, now);
         let usable = match found {
             Found::Gap(gap) => Block::build(&read, &gap, request.pushdown.clone(), limits)?.map(offer),
             Found::Block(block, _) if block.ts > read.ts => None,
             Found::Block(block, changed) => {
                 match scan.widen(&block.spec, &request.pushdown).map_err(Fault::Pushdown)? {
-                    Some(wider) => Block::build(&read, &block.range, wider, limits)?.map(offer),
+                    Some(wider) => {
+                        // The block may be older than a split.
+                        let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
+                        Block::build(&read, &own, wider, limits)?.map(offer)
+                    }
                     None if self.inner.plant.has(Planted::StaleBlock) => Some((block, Vec::new())),
                     None => Some((block, changed)),
                 }

@@ -202,7 +202,7 @@ impl Call<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&Reader::for_keys(snapshot.engine.as_ref(), &request.keys), owner, &request.keys, skipped);
+        let read = read_rows(&self.latched_reader(&snapshot, &held), owner, &request.keys, skipped);
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
@@ -218,6 +218,9 @@ impl Call<'_> {
             Err(fault) => return Ok(Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() })),
         };
         drop(turn);
+        self.cache_rows(
+            request.keys.iter().zip(&rows).filter(|(_, row)| row.exists).map(|(key, row)| (key, &row.value)),
+        );
         if !request.absent {
             let missing = request.keys.iter().zip(&rows).filter(|(_, row)| !row.exists && !row.skipped);
             let missing: Vec<Bytes> = missing.map(|(key, _)| key.clone()).collect();

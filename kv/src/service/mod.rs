@@ -22,6 +22,7 @@
 //! Latches and in-memory locks stay until the fate of the proposal is known all the same (`proposal.rs`).
 
 mod blocks;
+mod caches;
 mod callers;
 mod drain;
 mod load;
@@ -50,7 +51,6 @@ use std::{
 };
 
 use futures::future::{Either, select};
-use parking_lot::Mutex;
 use proto::{
     Epoch, KeyRange, PD_REGION, Region, RegionId, Timestamp,
     wire::{
@@ -65,9 +65,11 @@ use crate::{
     blocks::{BlockCache, BlockLimits},
     concurrency::Concurrency,
     planted::Plant,
+    row_cache::{RowCache, RowCacheLimits},
     row_locks::Wait,
 };
 
+use caches::Caches;
 use callers::{Caller, Callers};
 pub use drain::Drained;
 pub use past::PastReads;
@@ -88,6 +90,15 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
 /// However long the caller says it waits.
 const MAX_DEADLINE: Duration = Duration::from_secs(120);
 
+/// Bounds of what a store keeps in memory for reads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CacheLimits {
+    /// Of the column blocks.
+    pub blocks: BlockLimits,
+    /// Of the row cache.
+    pub rows: RowCacheLimits,
+}
+
 /// The kv service of one store. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
@@ -99,7 +110,7 @@ struct Inner {
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
     scan: Option<Arc<dyn StoreScan>>,
-    blocks: Arc<Mutex<BlockCache>>,
+    caches: Arc<Caches>,
     gateway: OnceLock<Arc<dyn GatewayDoor>>,
     pd_time: PdTime,
     safe_point: SafePoint,
@@ -132,12 +143,14 @@ impl Service {
         scan: Option<Arc<dyn StoreScan>>,
     ) -> Self {
         let rows = Rows::new(pd.clone(), clock.clone(), spawn.clone());
+        let caches = Arc::<Caches>::default();
+        store.observe(caches.clone());
         let inner = Inner {
             store,
             clock: clock.clone(),
             spawn,
             scan,
-            blocks: Arc::default(),
+            caches,
             gateway: OnceLock::new(),
             pd_time: PdTime::new(pd.clone(), clock.clone()),
             safe_point: SafePoint::new(pd, clock),
@@ -158,20 +171,27 @@ impl Service {
         self
     }
 
-    /// The same service with other bounds for its column blocks. Only before it is shared.
-    pub fn with_blocks(self, limits: BlockLimits) -> Self {
-        *self.inner.blocks.lock() = BlockCache::new(limits);
+    /// The same service with other bounds for its caches. Only before it is shared.
+    pub fn with_caches(self, limits: CacheLimits) -> Self {
+        *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
+        *self.inner.caches.rows.write() = RowCache::new(limits.rows);
         self
     }
 
     /// Memory of the column blocks, in bytes.
     pub fn block_bytes(&self) -> usize {
-        self.inner.blocks.lock().bytes()
+        self.inner.caches.blocks.lock().bytes()
     }
 
-    /// Gives the memory of all column blocks back.
-    pub fn drop_blocks(&self) {
-        self.inner.blocks.lock().remove_in(&KeyRange::default());
+    /// Memory of the row cache, in bytes.
+    pub fn row_cache_bytes(&self) -> usize {
+        self.inner.caches.rows.read().bytes()
+    }
+
+    /// Gives the memory of the column blocks and of the row cache back.
+    pub fn drop_caches(&self) {
+        self.inner.caches.blocks.lock().forget(&KeyRange::default());
+        self.inner.caches.rows.write().forget(&KeyRange::default());
     }
 
     /// PD has said how old timestamps may be, in an answer to what was asked at `asked`.

@@ -20,7 +20,7 @@ use crate::{
     planted::Planted,
 };
 
-use super::{Call, check_keys};
+use super::{Call, caches::Cached, check_keys};
 
 /// Bytes of a page when the caller does not say.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
@@ -54,33 +54,48 @@ impl Call<'_> {
         } else if let Err(refused) = self.announce_read(read_ts, |c, ts| c.in_flight_on(&request.keys, ts)).await? {
             return Ok(get_refused(refused));
         }
-        let snapshot = self.snapshot().await?;
-        check_keys(&snapshot.region, request.keys.iter().map(|k| k.as_ref()))?;
+        let at = if newest { Timestamp::MAX } else { read_ts };
+        let leased = self.inner.store.leased(&self.target);
+        let cached = if leased.is_some() { self.cached_values(&request.keys, at) } else { Vec::new() };
+        let (region, snapshot) = match leased {
+            Some(region) if cached.iter().all(Option::is_some) => (region, None),
+            _ => self.snapshot().await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
+        };
+        check_keys(&region, request.keys.iter().map(|k| k.as_ref()))?;
         if !newest && let Err(refused) = self.check_age(read_ts).await? {
             return Ok(get_refused(refused));
         }
-        let read_ts = if newest { Timestamp::MAX } else { read_ts };
+        let Some(snapshot) = snapshot else {
+            let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
+            let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
+            return Ok(reply(Body::Get(GetResponse { pairs, error: None })));
+        };
         let seen = seen(request.own, request.passed);
-        Ok(match self.read_keys(&snapshot, request.keys, read_ts, &seen) {
-            Ok(Ok(pairs)) => reply(Body::Get(GetResponse { pairs, error: None })),
+        Ok(match self.read_keys(&snapshot, (request.keys, cached), at, &seen) {
+            Ok(Ok(pairs)) => {
+                self.cache_rows(pairs.iter().map(|pair| (&pair.key, &pair.value)));
+                reply(Body::Get(GetResponse { pairs, error: None }))
+            }
             Ok(Err(error)) => get_refused(error),
             Err(fault) => get_refused(fault.into()),
         })
     }
 
+    /// `cached` may be empty.
     pub(super) fn read_keys(
         &self,
         snapshot: &RegionSnapshot,
-        keys: Vec<Bytes>,
+        (keys, cached): (Vec<Bytes>, Cached),
         read_ts: Timestamp,
         seen: &Seen,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, Fault> {
         let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
-        let mut pairs = Vec::with_capacity(keys.len());
+        let (mut pairs, mut cached) = (Vec::with_capacity(keys.len()), cached.into_iter());
         for key in keys {
-            let read = match self.inner.plant.has(Planted::IgnoreLocks) {
-                true => Ok(reader.get(&key, read_ts)?),
-                false => reader.read(&key, read_ts, seen)?,
+            let read = match cached.next().flatten() {
+                Some(value) => Ok(value),
+                None if self.inner.plant.has(Planted::IgnoreLocks) => Ok(reader.get(&key, read_ts)?),
+                None => reader.read(&key, read_ts, seen)?,
             };
             match read {
                 Ok(None) => {}
@@ -95,7 +110,7 @@ impl Call<'_> {
         let read_ts = Timestamp(request.read_ts);
         let range: KeyRange = request.range.clone().unwrap_or_default().into();
         let only_builds = request.keys_only && !request.pushdown.is_empty();
-        if range.is_empty() || (only_builds && !self.inner.blocks.lock().has_spare_room()) {
+        if range.is_empty() || (only_builds && !self.inner.caches.blocks.lock().has_spare_room()) {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
         if self.any_replica
@@ -115,6 +130,9 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(scan_refused(refused));
         }
+        if request.pushdown.is_empty() && !request.reverse && request.changed_after == 0 {
+            return Ok(self.page_through_cache(&snapshot, &range, &request));
+        }
         let page = match watch.map_or(Ok(None), |watch| self.block_page(&watch, &snapshot, &range, &request)) {
             Ok(Some(page)) => page,
             // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
@@ -122,6 +140,20 @@ impl Call<'_> {
             Err(fault) => scan_refused(fault.into()),
         };
         Ok(Reply { chunk: page.chunk.filter(|_| !only_builds), ..page })
+    }
+
+    fn page_through_cache(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
+        if let Some(cached) = self.cached_page(snapshot, range, request).transpose() {
+            return cached.unwrap_or_else(|fault| scan_refused(fault.into()));
+        }
+        let page = self.page(snapshot, range, request);
+        // A page that ends for its bytes belongs to a long scan.
+        if let Some(Body::Scan(found)) = &page.response.body
+            && (!found.more || found.rows == request.limit)
+        {
+            self.cache_scan(&range.start, &found.pairs);
+        }
+        page
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
@@ -245,7 +277,7 @@ pub(super) fn seen(own: Option<OwnWrites>, passed: Vec<u64>) -> Seen {
     Seen { own: own.map(|own| (Timestamp(own.start_ts), own.generation)), passed }
 }
 
-fn spec(request: &ScanRequest) -> ScanSpec {
+pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
     let max_bytes = match request.max_bytes {
         0 => DEFAULT_PAGE_BYTES,
         bytes => bytes.min(MAX_PAGE_BYTES),

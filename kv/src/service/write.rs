@@ -14,7 +14,6 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
     Reply,
-    blocks::Written,
     concurrency::{Published, Reign},
     mvcc::{Fault, Reader},
     planted::Planted,
@@ -75,7 +74,7 @@ impl Call<'_> {
         };
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let evaluated = txn::prewrite(&Reader::for_keys(&*stage.snapshot.engine, &keys), &request, mode, &blocker);
+        let evaluated = txn::prewrite(&self.latched_reader(&stage.snapshot, &keys), &request, mode, &blocker);
         match evaluated {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
@@ -313,11 +312,6 @@ impl Call<'_> {
     ) -> Result<(), RegionError> {
         let inner = self.inner;
         let target = Target { term: Some(snapshot.term), ..self.target };
-        let (blocks, written) = (inner.blocks.clone(), Written::by(&batch));
-        let then = move |applied| {
-            blocks.lock().written(&written);
-            then(applied);
-        };
         let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, then);
         match self.within("replicating", proposal).await {
             Ok(Ok(())) => Ok(()),

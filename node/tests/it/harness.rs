@@ -185,7 +185,7 @@ impl Host {
         store.tick = Duration::from_millis(20);
         store.clock_drift = Duration::from_millis(10);
         let config = NodeConfig {
-            blocks: Default::default(),
+            caches: Default::default(),
             address: address.into(),
             sql_address: String::new(),
             http_address: String::new(),

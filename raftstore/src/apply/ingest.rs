@@ -26,6 +26,10 @@ impl Round<'_> {
         self.write_so_far()?;
         self.engine.sync()?;
         self.ops = own;
-        self.files.drain(..).try_for_each(|(cf, file)| self.engine.ingest_file(cf, file))
+        for (cf, ingest) in self.files.drain(..) {
+            self.engine.ingest_file(cf, ingest.file.clone())?;
+            self.engine.observer().ingested(&ingest.range());
+        }
+        Ok(())
     }
 }

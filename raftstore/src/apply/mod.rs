@@ -132,7 +132,7 @@ struct Round<'a> {
     seen: usize,
     /// Of the entry that is being applied.
     marks: Vec<u64>,
-    files: Vec<(Cf, Bytes)>,
+    files: Vec<(Cf, wire::Ingest)>,
     marked: Vec<Marked>,
 }
 
@@ -307,7 +307,7 @@ impl<'a> Round<'a> {
                 self.ops.push(WriteOp::Delete(from.0, from.1));
                 self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
             }
-            Some(Kind::Ingest(ingest)) => self.files.push((known(ingest.cf)?, ingest.file)),
+            Some(Kind::Ingest(ingest)) => self.files.push((known(ingest.cf)?, ingest)),
             Some(Kind::Mark(mark)) => self.marks.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }

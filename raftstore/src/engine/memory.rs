@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use proto::KeyRange;
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, ObserverSlot, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
     files::MemoryFiles,
     part_name,
     parts::{self, PartWriter},
@@ -85,6 +85,7 @@ struct Shared {
 pub struct MemoryEngine {
     shared: Arc<Shared>,
     files: Arc<MemoryFiles>,
+    observer: Arc<ObserverSlot>,
 }
 
 impl MemoryEngine {
@@ -123,7 +124,7 @@ impl MemoryEngine {
             durability: Some(Durability { synced, unsynced: VecDeque::new() }),
         };
         let shared = Shared { state: RwLock::new(state), live: Mutex::default() };
-        MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()) }
+        MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), observer: Arc::default() }
     }
 }
 
@@ -212,9 +213,15 @@ impl Engine for MemoryEngine {
         }
         self.collect_garbage(&mut state);
         if let Some(durability) = &mut state.durability {
-            durability.unsynced.push_back(Unsynced::Written(batch));
+            durability.unsynced.push_back(Unsynced::Written(batch.clone()));
         }
+        drop(state);
+        self.observer.written(&batch.ops);
         Ok(())
+    }
+
+    fn observer(&self) -> &ObserverSlot {
+        &self.observer
     }
 
     fn sync(&self) -> Result<(), EngineError> {

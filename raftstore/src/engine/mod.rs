@@ -7,6 +7,7 @@
 mod contract;
 pub mod files;
 pub mod memory;
+mod observer;
 mod parts;
 pub mod rocks;
 
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use proto::KeyRange;
 
 pub use files::Files;
+pub use observer::{Observer, ObserverSlot};
 pub use parts::{PART_FAMILIES, Part, check_parts, part_name};
 pub use proto::Cf;
 
@@ -65,6 +67,8 @@ pub trait Engine: Send + Sync + 'static {
     fn snapshot(&self) -> Arc<dyn Snapshot>;
     /// Applies a batch atomically; visible when it returns, durable after the next `sync`.
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError>;
+    /// Where [`Engine::write`] reports its batches.
+    fn observer(&self) -> &ObserverSlot;
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
     /// Roughly how many bytes `start..end` takes on disk, all column families.

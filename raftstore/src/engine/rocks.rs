@@ -21,7 +21,8 @@ use rocksdb::{
 };
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, Part, Snapshot, SortedRecords, WriteBatch, WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part, Snapshot, SortedRecords, WriteBatch,
+    WriteOp,
     files::DiskFiles,
     part_name,
     parts::{self, PartWriter},
@@ -70,6 +71,7 @@ pub struct RocksEngine {
     db: Arc<DB>,
     files: Arc<DiskFiles>,
     scratch_files: Arc<AtomicU64>,
+    observer: Arc<ObserverSlot>,
 }
 
 /// The directory of the snapshots' folders, in RocksDB's own: ingested files are linked from there.
@@ -95,6 +97,7 @@ impl RocksEngine {
         Ok(RocksEngine {
             db: Arc::new(db),
             scratch_files: Arc::default(),
+            observer: Arc::default(),
             files: Arc::new(DiskFiles::open(&directory.join(FILES))?),
         })
     }
@@ -238,7 +241,13 @@ impl Engine for RocksEngine {
                 }
             }
         }
-        self.db.write(writes).map_err(io)
+        self.db.write(writes).map_err(io)?;
+        self.observer.written(&batch.ops);
+        Ok(())
+    }
+
+    fn observer(&self) -> &ObserverSlot {
+        &self.observer
     }
 
     fn sync(&self) -> Result<(), EngineError> {

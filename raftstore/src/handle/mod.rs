@@ -22,7 +22,7 @@ use crate::{
     clock::MonotonicClock,
     config::{Planted, StoreConfig},
     effect::{AdminChange, AdminRequest, Answer, Effects, Event, ProposeRequest, Seen},
-    engine::{Engine, EngineError, Snapshot, SortedRecords},
+    engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
     metrics::{Counted, Metrics, SnapshotCounts},
     region::{ReplicaView, Role, merge::moved_on, message},
     snapshot::{RECEIVING_AT_MOST, Receiving},
@@ -120,11 +120,16 @@ impl StoreHandle {
 
     /// Whether this store alone serves the region right now. Cheap; `false` is no proof of the contrary.
     pub fn holds_lease(&self, target: &Target) -> bool {
+        self.leased(target).is_some()
+    }
+
+    /// The region, while [`StoreHandle::holds_lease`] is true. The state then has all acknowledged writes of the region.
+    pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let look = |replica: &ReplicaShared| {
             let view = replica.view.load();
-            check(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view)
+            (check(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view)).then(|| view.region.clone())
         };
-        self.shared.replicas.with(target.region, look).unwrap_or(false)
+        self.shared.replicas.with(target.region, look)?
     }
 
     /// A current view: under the lease at once, otherwise when a quorum has confirmed who leads. Answers within an
@@ -405,6 +410,11 @@ impl StoreHandle {
         };
         let replicas = if let Some(Answer::Seen) = answer { self.statuses() } else { Vec::new() };
         (replicas, self.shared.engine.snapshot())
+    }
+
+    /// Tells `observer` of every change to the state from now on, in place of an earlier observer.
+    pub fn observe(&self, observer: Arc<dyn Observer>) {
+        self.shared.engine.observer().set(observer);
     }
 
     /// Builds a file for [`Batch::ingest`].

@@ -43,6 +43,11 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, Refused> {
     Ok(message)
 }
 
+/// Whether a message of this store is an append. The encoder writes the type first, as field 1.
+pub(crate) fn is_append(envelope: &wire::RaftMessage) -> bool {
+    envelope.message.starts_with(&[1 << 3, MessageType::MsgAppend as u8])
+}
+
 /// Whether there is something to append.
 pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
     decode(envelope).is_ok_and(|message| !message.entries.is_empty())

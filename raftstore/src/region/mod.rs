@@ -32,6 +32,7 @@ pub mod merge;
 pub(crate) mod message;
 pub(crate) mod outbox;
 pub(crate) mod propose;
+mod quorum;
 pub(crate) mod read;
 pub mod resolved;
 pub(crate) mod snapshot;
@@ -268,7 +269,7 @@ impl Replica {
 
     /// A message for this replica arrived.
     pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
-        if let Err(reason) = self.try_receive(now, envelope) {
+        if let Err(reason) = self.try_receive(now, envelope, out) {
             info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"
@@ -277,7 +278,12 @@ impl Replica {
         self.notice_changes(now, out);
     }
 
-    fn try_receive(&mut self, now: Instant, envelope: &wire::RaftMessage) -> Result<(), message::Refused> {
+    fn try_receive(
+        &mut self,
+        now: Instant,
+        envelope: &wire::RaftMessage,
+        out: &mut Outbox,
+    ) -> Result<(), message::Refused> {
         let mut message = message::decode(envelope)?;
         if message.to != self.peer.id.0 {
             return Err(message::Refused("it is for another peer"));
@@ -324,6 +330,11 @@ impl Replica {
                     }
                     message.context = context;
                 }
+            }
+            MessageType::MsgAppendResponse
+                if current && !message.reject && self.needs_acknowledgement(from, message.index) =>
+            {
+                out.needed.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
                 // Who answers is alive and has voted for another: not a whole timeout, but its turn is waited for.

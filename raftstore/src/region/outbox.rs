@@ -33,6 +33,8 @@ pub(crate) struct Outbox {
     /// May leave now.
     pub(crate) messages: Vec<Addressed>,
     pub(crate) held: Vec<Held>,
+    /// Stores whose acknowledgement of entries was needed for a quorum.
+    pub(crate) needed: Vec<StoreId>,
     batch: LogBatch,
     /// Whether the batch must be synced.
     pub(crate) sync: bool,

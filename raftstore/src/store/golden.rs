@@ -95,6 +95,7 @@ struct Script {
     planted: Planted,
     log_bounds: LogBounds,
     hibernates: bool,
+    spare_pause: Duration,
     trace: bool,
     output: String,
 }
@@ -131,6 +132,7 @@ impl Runner for Script {
             }
             "wait" => drop(self.clock.0.fetch_add(args.next_pos().ok_or("milliseconds")?.parse()?, Ordering::Relaxed)),
             "tick" => self.tick(&mut args)?,
+            "turn" => self.each(&mut args, |script, id| script.turn(id, Vec::new()))?,
             "settle" => self.settle()?,
             "campaign" => {
                 let (id, region) = replica(&mut args)?;
@@ -200,6 +202,7 @@ impl Script {
 
     fn cluster(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         self.hibernates = args.take_key("hibernates") == Some("yes");
+        self.spare_pause = Duration::from_millis(args.take_key("spare-pause").unwrap_or("0").parse()?);
         if let Some(entries) = args.take_key("log") {
             self.log_bounds = LogBounds { entries: entries.parse()?, cut_entries: 10, ..LogBounds::default() };
         }
@@ -258,6 +261,7 @@ impl Script {
             tick: TICK,
             log: self.log_bounds,
             hibernates: self.hibernates,
+            spare_pause: self.spare_pause,
             boot_id: node_boots,
             ..StoreConfig::new(StoreId(id), 42)
         };

@@ -11,7 +11,7 @@
 //!
 //! Replicas that nobody uses sleep and get no ticks; `beats` stands in for them.
 //! `merges` is for what two replicas beside each other have to do with one another.
-//! What a store can't write, others lead: `room`.
+//! What a store can't write, others lead: `room`. `spare` batches the appends that no quorum waits for.
 //! Replicas come and go: `lifecycle` says when, and in which order what they leave on disk.
 //!
 //! What a log write promises is kept here until [`Event::LogWritten`] says that it is durable.
@@ -27,6 +27,7 @@ pub mod recovery;
 mod resolved;
 mod room;
 mod snapshots;
+mod spare;
 mod upkeep;
 mod writes;
 
@@ -50,13 +51,14 @@ use crate::{
     engine::Engine,
     handle::{Closer, StoreHandle},
     log::LogEngine,
-    region::{Replica, outbox::Outbox, propose},
+    region::{Replica, message, outbox::Outbox, propose},
     snapshot::taking,
 };
 use beats::Beats;
 use lifecycle::Absent;
 use pace::Pace;
 use snapshots::Snapshots;
+use spare::Spares;
 use upkeep::Upkeep;
 use writes::Writes;
 
@@ -76,6 +78,7 @@ pub struct StoreCore {
     upkeep: Upkeep,
     snapshots: Snapshots,
     beats: Beats,
+    spares: Spares,
     /// On the own disk.
     room: DiskRoom,
     /// Replicas that wait at an entry that takes over another region.
@@ -109,6 +112,7 @@ impl StoreCore {
             last_tick: now,
             snapshots: Snapshots::default(),
             beats: Beats::new(now),
+            spares: Spares::default(),
             room: DiskRoom::Enough,
             gated: BTreeSet::new(),
             config,
@@ -123,7 +127,13 @@ impl StoreCore {
 
     /// When the next turn is due even if nothing happens.
     pub fn next_turn(&self) -> Instant {
-        self.last_tick + self.config.tick
+        let tick = self.last_tick + self.config.tick;
+        self.holds_appends_until().map_or(tick, |due| due.min(tick))
+    }
+
+    /// When appends for a spare follower are due; `None` while none are held.
+    pub fn holds_appends_until(&self) -> Option<Instant> {
+        self.spares.next_due()
     }
 
     /// One round: takes events, gives effects. `now` must have been read before, and never go back.
@@ -325,9 +335,14 @@ impl StoreCore {
         let Outbox { seen, gone, merged, resolved, replies, apply, .. } = out;
         let mut effects =
             Effects { seen, gone, merged, resolved, replies, apply, room: self.room, ..Effects::default() };
-        for (store, message) in out.messages {
-            effects.sends.entry(store).or_default().push(message);
+        out.needed.into_iter().for_each(|store| self.spares.was_needed(store));
+        for (store, envelope) in out.messages {
+            let is_spare = |replica: &Replica| replica.is_spare(store, |store| self.spares.rank(store));
+            let may_wait =
+                message::is_append(&envelope) && self.replicas.get(&RegionId(envelope.region_id)).is_some_and(is_spare);
+            self.spares.push(store, envelope, may_wait);
         }
+        effects.sends = self.spares.take_due(now, self.config.spare_pause);
         let probes = self.config.hibernates
             && self.writes.is_idle()
             && self.beats.probe_is_due(now, self.config.election_timeout());

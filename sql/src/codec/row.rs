@@ -15,7 +15,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, Decimal, PgType, Text},
+    types::{ColumnType, Datum, Decimal, PgType, Text},
 };
 
 /// The version of the format above.
@@ -102,12 +102,18 @@ pub fn push_null(column_id: u32, out: &mut BytesMut) {
 }
 
 /// A field's payload, before its column's type is known.
-enum Payload {
+#[derive(Clone, Copy, Debug)]
+pub enum Payload<'a> {
+    /// Kind 3.
     Null,
+    /// Kind 0.
     Varint(i64),
+    /// Kind 1.
     Fixed64([u8; 8]),
+    /// Kind 5.
     Fixed32([u8; 4]),
-    Bytes(Bytes),
+    /// Kind 2.
+    Bytes(&'a [u8]),
 }
 
 /// A row's value, to be decoded.
@@ -119,95 +125,28 @@ pub enum Stored<'a> {
     Lent(&'a [u8]),
 }
 
-/// Reads a value's fields one after another.
-pub struct Fields<'a> {
-    value: &'a [u8],
-    buffer: Option<&'a Bytes>,
-    at: usize,
-}
-
-impl<'a> Fields<'a> {
-    /// XX001 for a version this build does not know.
-    pub fn new(stored: Stored<'a>) -> SqlResult<Self> {
-        let (value, buffer) = match stored {
-            Stored::Shared(buffer) => (&buffer[..], Some(buffer)),
-            Stored::Lent(value) => (value, None),
-        };
-        match value.first() {
-            Some(&VERSION) => Ok(Fields { value, buffer, at: 1 }),
-            Some(other) => Err(corrupt(&format!("its format is {other}, this build knows {VERSION}"))),
-            None => Err(corrupt("it is empty")),
+impl<'a> Stored<'a> {
+    fn bytes(self) -> &'a [u8] {
+        match self {
+            Stored::Shared(buffer) => buffer,
+            Stored::Lent(value) => value,
         }
-    }
-    fn varint(&mut self) -> SqlResult<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.value.get(self.at).ok_or_else(|| corrupt("it ends early"))?;
-            self.at += 1;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(corrupt("a number has too many bytes"))
-    }
-    fn take(&mut self, len: usize) -> SqlResult<std::ops::Range<usize>> {
-        let end = self.at.checked_add(len).filter(|end| *end <= self.value.len());
-        let range = self.at..end.ok_or_else(|| corrupt("it ends early"))?;
-        self.at = range.end;
-        Ok(range)
-    }
-    /// Column id of the next field; `None` at the end. Then call [`Fields::datum`] or [`Fields::skip`].
-    pub fn next_header(&mut self) -> SqlResult<Option<Header>> {
-        if self.at == self.value.len() {
-            return Ok(None);
-        }
-        let tag = self.varint()?;
-        let column_id = u32::try_from(tag >> 3).map_err(|_| corrupt("a column id is too big"))?;
-        Ok(Some(Header { column_id, kind: tag & 7 }))
-    }
-    fn payload(&mut self, header: &Header) -> SqlResult<Payload> {
-        Ok(match header.kind {
-            NULL => Payload::Null,
-            VARINT => Payload::Varint(unzigzag(self.varint()?)),
-            FIXED_64 => Payload::Fixed64(self.value[self.take(8)?].try_into().expect("eight bytes")),
-            FIXED_32 => Payload::Fixed32(self.value[self.take(4)?].try_into().expect("four bytes")),
-            LENGTH => {
-                let len = self.length()?;
-                let field = &self.value[self.take(len)?];
-                Payload::Bytes(
-                    self.buffer.map_or_else(|| Bytes::copy_from_slice(field), |buffer| buffer.slice_ref(field)),
-                )
-            }
-            other => return Err(corrupt(&format!("it has a field of kind {other}"))),
-        })
-    }
-    /// Steps over the field.
-    pub fn skip(&mut self, header: &Header) -> SqlResult<()> {
-        if header.kind != LENGTH {
-            return self.payload(header).map(drop);
-        }
-        let len = self.length()?;
-        self.take(len).map(drop)
     }
 
-    fn length(&mut self) -> SqlResult<usize> {
-        usize::try_from(self.varint()?).map_err(|_| corrupt("a length is too big"))
-    }
-    /// The field as an opaque value.
-    pub fn opaque(&mut self, header: &Header) -> SqlResult<Datum> {
-        match self.payload(header)? {
-            Payload::Null => Ok(Datum::Null),
-            Payload::Bytes(bytes) => Ok(Datum::Other(bytes)),
-            _ => Err(corrupt(&format!("column {} has no bytes", header.column_id))),
+    fn keep(self, field: &[u8]) -> Bytes {
+        match self {
+            Stored::Shared(buffer) => buffer.slice_ref(field),
+            Stored::Lent(_) => Bytes::copy_from_slice(field),
         }
     }
-    /// The field as a value of `pg_type`; see [`Stored`] for text and bytea.
-    pub fn datum(&mut self, header: &Header, pg_type: PgType) -> SqlResult<Datum> {
-        let wrong = || corrupt(&format!("column {} is no {}", header.column_id, pg_type.sql_name()));
-        let payload = self.payload(header)?;
+
+    /// One of the value's fields as a datum of its column's type.
+    pub fn datum(self, payload: Payload<'_>, column_type: ColumnType) -> SqlResult<Datum> {
+        let pg_type = column_type.pg_type;
+        let wrong = || corrupt(&format!("a field is no {}", pg_type.sql_name()));
         Ok(match (pg_type, payload) {
             (_, Payload::Null) => Datum::Null,
+            (_, Payload::Bytes(v)) if column_type.is_opaque() => Datum::Other(self.keep(v)),
             (PgType::Bool, Payload::Varint(v)) => Datum::Bool(v != 0),
             (PgType::Int2, Payload::Varint(v)) => Datum::Int2(v.try_into().map_err(|_| wrong())?),
             (PgType::Int4, Payload::Varint(v)) => Datum::Int4(v.try_into().map_err(|_| wrong())?),
@@ -220,35 +159,81 @@ impl<'a> Fields<'a> {
             }
             (PgType::Float8, Payload::Fixed64(v)) => Datum::Float8(f64::from_le_bytes(v)),
             (PgType::Float4, Payload::Fixed32(v)) => Datum::Float4(f32::from_le_bytes(v)),
-            (PgType::Uuid, Payload::Bytes(v)) => Datum::Uuid(v[..].try_into().map_err(|_| wrong())?),
-            (PgType::Bytea, Payload::Bytes(v)) => Datum::Bytea(v),
-            (PgType::Numeric, Payload::Bytes(v)) => Datum::Numeric(unpack(&v).ok_or_else(wrong)?),
-            (text, Payload::Bytes(v)) if text.is_text() => Datum::Text(Text::from_utf8(v).map_err(|_| wrong())?),
+            (PgType::Uuid, Payload::Bytes(v)) => Datum::Uuid(v.try_into().map_err(|_| wrong())?),
+            (PgType::Bytea, Payload::Bytes(v)) => Datum::Bytea(self.keep(v)),
+            (PgType::Numeric, Payload::Bytes(v)) => Datum::Numeric(unpack(v).ok_or_else(wrong)?),
+            (text, Payload::Bytes(v)) if text.is_text() => {
+                Datum::Text(Text::from_utf8(self.keep(v)).map_err(|_| wrong())?)
+            }
             _ => return Err(wrong()),
         })
     }
 }
 
-/// What a field begins with.
-#[derive(Clone, Copy, Debug)]
-pub struct Header {
-    /// Whose value it is.
-    pub column_id: u32,
-    kind: u64,
+/// Reads a value's fields one after another.
+pub struct Fields<'a> {
+    rest: &'a [u8],
 }
 
-fn unpack(bytes: &[u8]) -> Option<Decimal> {
+impl<'a> Fields<'a> {
+    /// XX001 for a version this build does not know.
+    pub fn new(stored: Stored<'a>) -> SqlResult<Self> {
+        match stored.bytes().split_first() {
+            Some((&VERSION, rest)) => Ok(Fields { rest }),
+            Some((other, _)) => Err(corrupt(&format!("its format is {other}, this build knows {VERSION}"))),
+            None => Err(corrupt("it is empty")),
+        }
+    }
+
+    /// The column id and the payload of the next field; `None` at the end.
+    #[inline]
+    pub fn next_field(&mut self) -> SqlResult<Option<(u32, Payload<'a>)>> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        self.field().map(Some).ok_or_else(|| corrupt("a field ends early, or is of an unknown kind"))
+    }
+
+    #[inline]
+    fn field(&mut self) -> Option<(u32, Payload<'a>)> {
+        let tag = self.varint()?;
+        let payload = match tag & 7 {
+            NULL => Payload::Null,
+            VARINT => Payload::Varint(unzigzag(self.varint()?)),
+            FIXED_64 => Payload::Fixed64(self.rest.split_off(..8)?.try_into().ok()?),
+            FIXED_32 => Payload::Fixed32(self.rest.split_off(..4)?.try_into().ok()?),
+            LENGTH => {
+                let len = usize::try_from(self.varint()?).ok()?;
+                Payload::Bytes(self.rest.split_off(..len)?)
+            }
+            _ => return None,
+        };
+        Some((u32::try_from(tag >> 3).ok()?, payload))
+    }
+
+    #[inline]
+    fn varint(&mut self) -> Option<u64> {
+        let mut value = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = *self.rest.split_off_first()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        None
+    }
+}
+
+/// The numeric of a field.
+#[inline]
+pub fn unpack(bytes: &[u8]) -> Option<Decimal> {
     let (scale, mantissa) = bytes.split_first()?;
     if *scale == Decimal::NAN.scale() {
         return Some(Decimal::NAN);
     }
-    if mantissa.is_empty() || mantissa.len() > 16 {
-        return None;
-    }
-    let sign = if mantissa[0] >> 7 == 1 { 0xff } else { 0 };
-    let mut wide = [sign; 16];
-    wide[16 - mantissa.len()..].copy_from_slice(mantissa);
-    Decimal::new(i128::from_be_bytes(wide), *scale)
+    let (first, rest) = mantissa.split_first().filter(|_| mantissa.len() <= 16)?;
+    Decimal::new(rest.iter().fold(i128::from(first.cast_signed()), |all, byte| all << 8 | i128::from(*byte)), *scale)
 }
 
 #[cfg(test)]
@@ -279,11 +264,12 @@ mod tests {
         let value = out.freeze();
         let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
-            let header = fields.next_header().unwrap().unwrap();
-            assert_eq!(header.column_id, id);
-            assert_eq!(fields.datum(&header, pg_type).unwrap(), datum);
+            let (column_id, payload) = fields.next_field().unwrap().unwrap();
+            // A numeric without a precision would be opaque.
+            let column_type = ColumnType { pg_type, type_mod: (38 << 16) + 4 };
+            assert_eq!((column_id, Stored::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
         }
-        assert!(fields.next_header().unwrap().is_none());
+        assert!(fields.next_field().unwrap().is_none());
     }
 
     proptest! {
@@ -292,8 +278,9 @@ mod tests {
             bytes.insert(0, VERSION);
             let value = Bytes::from(bytes);
             let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
-            while let Ok(Some(header)) = fields.next_header() {
-                if fields.datum(&header, catalog::types::TYPES[kind].pg_type).is_err() {
+            while let Ok(Some((_, payload))) = fields.next_field() {
+                let column_type = ColumnType { pg_type: catalog::types::TYPES[kind].pg_type, type_mod: (38 << 16) + 4 };
+                if Stored::Shared(&value).datum(payload, column_type).is_err() {
                     break;
                 }
             }

@@ -11,7 +11,7 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
 use super::{
     key::{self, KeyColumn},
-    row::{self, Stored},
+    row::{self, Payload, Stored},
 };
 
 /// A column as the codec sees it.
@@ -28,6 +28,14 @@ struct Column {
     missing: Datum,
 }
 
+/// A column's value while a row is decoded.
+pub enum Cell<'a> {
+    /// From the key, or the value of a column that is newer than the row.
+    Datum(Datum),
+    /// From the row's value.
+    Field(Payload<'a>),
+}
+
 /// Encodes and decodes the rows of one version of a table. Rows are slices of datums in the descriptor's column order.
 #[derive(Clone, Debug)]
 pub struct TableCodec {
@@ -36,8 +44,6 @@ pub struct TableCodec {
     key: Vec<(usize, KeyColumn)>,
     /// Positions of the columns in the value, by column id.
     by_id: Vec<usize>,
-    /// Some column has a value in rows that do not say.
-    grown: bool,
 }
 
 impl TableCodec {
@@ -60,8 +66,7 @@ impl TableCodec {
         let key = table.key.iter().map(|at| (*at, KeyColumn::primary(columns[*at].column_type.key_type()))).collect();
         let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
         by_id.sort_by_key(|at| columns[*at].id);
-        let grown = columns.iter().any(|column| !column.missing.is_null());
-        TableCodec { storage_id: table.storage_id, columns, key, by_id, grown }
+        TableCodec { storage_id: table.storage_id, columns, key, by_id }
     }
 
     fn prefix(&self) -> BytesMut {
@@ -130,29 +135,47 @@ impl TableCodec {
         wanted: Option<&[bool]>,
         row: &mut [Datum],
     ) -> SqlResult<()> {
-        let is_wanted = |at: usize| wanted.is_none_or(|wanted| wanted[at]);
-        if self.key.iter().any(|(at, _)| is_wanted(*at)) {
-            self.decode_key_into(key, is_wanted, row)?;
+        self.cells(
+            key,
+            value,
+            |at| wanted.is_none_or(|wanted| wanted[at]),
+            |at, cell| {
+                row[at] = match cell {
+                    Cell::Datum(datum) => datum,
+                    Cell::Field(payload) => value.datum(payload, self.columns[at].column_type)?,
+                };
+                Ok(())
+            },
+        )
+    }
+
+    /// Hands each wanted column to `put` once at most, with its position. The other wanted columns are NULL.
+    #[inline]
+    pub fn cells<'a>(
+        &self,
+        key: &[u8],
+        value: Stored<'a>,
+        is_wanted: impl Fn(usize) -> bool,
+        mut put: impl FnMut(usize, Cell<'a>) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let is_from_key = |at: usize| is_wanted(at) && self.columns[at].in_key;
+        if self.key.iter().any(|(at, _)| is_from_key(*at)) {
+            self.key_cells(key, is_from_key, |at, datum| put(at, Cell::Datum(datum)))?;
         }
         let mut fields = row::Fields::new(value)?;
-        let mut expected = self.by_id.iter().copied().peekable();
-        let unsaid = |at: usize, row: &mut [Datum]| {
-            if self.grown && is_wanted(at) && !self.columns[at].missing.is_null() {
-                row[at] = self.columns[at].missing.clone();
+        let mut field = fields.next_field()?;
+        let read = self.by_id.iter().rposition(|at| is_wanted(*at)).map_or(0, |last| last + 1);
+        for at in self.by_id[..read].iter().copied() {
+            let column = &self.columns[at];
+            while field.is_some_and(|(id, _)| id < column.id) {
+                field = fields.next_field()?;
             }
-        };
-        while let Some(header) = fields.next_header()? {
-            while let Some(at) = expected.next_if(|at| self.columns[*at].id < header.column_id) {
-                unsaid(at, row);
+            match field.filter(|(id, _)| *id == column.id) {
+                _ if !is_wanted(at) => {}
+                Some((_, payload)) => put(at, Cell::Field(payload))?,
+                None if column.missing.is_null() => {}
+                None => put(at, Cell::Datum(column.missing.clone()))?,
             }
-            match expected.next_if(|at| self.columns[*at].id == header.column_id) {
-                Some(at) if is_wanted(at) && self.columns[at].opaque => row[at] = fields.opaque(&header)?,
-                Some(at) if is_wanted(at) => row[at] = fields.datum(&header, self.columns[at].column_type.pg_type)?,
-                _ => fields.skip(&header)?,
-            }
-        }
-        if self.grown {
-            expected.for_each(|at| unsaid(at, row));
         }
         Ok(())
     }
@@ -160,16 +183,28 @@ impl TableCodec {
     /// A row of which only the key's columns are known; the others are NULL.
     pub fn decode_key(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
-        self.decode_key_into(key, |_| true, &mut row)?;
+        self.key_cells(
+            key,
+            |_| true,
+            |at, datum| {
+                row[at] = datum;
+                Ok(())
+            },
+        )?;
         Ok(row)
     }
 
-    fn decode_key_into(&self, key: &[u8], is_wanted: impl Fn(usize) -> bool, row: &mut [Datum]) -> SqlResult<()> {
+    fn key_cells(
+        &self,
+        key: &[u8],
+        is_wanted: impl Fn(usize) -> bool,
+        mut put: impl FnMut(usize, Datum) -> SqlResult<()>,
+    ) -> SqlResult<()> {
         let mut rest = key.get(PREFIX_LEN..).unwrap_or_default();
         for (at, column) in &self.key {
             let datum = key::decode(&mut rest, *column)?;
             if is_wanted(*at) {
-                row[*at] = self.rescaled(*at, datum)?;
+                put(*at, self.rescaled(*at, datum)?)?;
             }
         }
         Ok(())
@@ -201,12 +236,8 @@ pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
 
 /// The reverse of [`alone`].
 fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
-    let mut fields = row::Fields::new(Stored::Shared(row))?;
-    match fields.next_header()? {
-        Some(header) if column_type.is_opaque() => fields.opaque(&header),
-        Some(header) => fields.datum(&header, column_type.pg_type),
-        None => Ok(Datum::Null),
-    }
+    let field = row::Fields::new(Stored::Shared(row))?.next_field()?;
+    field.map_or(Ok(Datum::Null), |(_, payload)| Stored::Shared(row).datum(payload, column_type))
 }
 
 /// 54000 for a key that is too long.

@@ -81,6 +81,17 @@ impl Projection {
         }
     }
 
+    /// The place of a table's column in the list. A column that the list lacks is appended.
+    pub fn place_of(&mut self, table: &TableDescriptor, column: usize) -> usize {
+        self.scalars.iter().position(|scalar| matches!(scalar, Scalar::Column(at) if *at == column)).unwrap_or_else(
+            || {
+                self.fields.push(column_field(table, column, table.columns[column].name.clone()));
+                self.scalars.push(Scalar::Column(column));
+                self.scalars.len() - 1
+            },
+        )
+    }
+
     /// Types of the columns.
     pub fn types(&self) -> Vec<ColumnType> {
         self.fields.iter().map(|field| field.column_type).collect()

@@ -163,7 +163,7 @@ impl IndexRead {
                 break;
             }
             match value {
-                Some(value) => project(read, key, &value, &env, &mut rows)?,
+                Some(value) => project(read, [(key, &value)], &env, &mut rows)?,
                 None => may_be_gone(&self.txn)?,
             }
         }

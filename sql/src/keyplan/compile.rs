@@ -73,21 +73,29 @@ fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| Refusal::Unknown)
 }
 
-fn read(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+/// The SELECT of a query over one plain table without groups, the table, and its alias.
+pub(super) fn one_table<'q>(
+    query: &'q Query,
+    catalog: &CatalogSnapshot,
+) -> Result<(&'q Select, Table, Option<String>)> {
     let SetExpr::Select(select) = &*query.body else { return Err(Refusal::Unknown) };
     let bare =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    if !bare || !is_plain(select) {
+    let ([from], true) = (select.from.as_slice(), bare && is_plain(select)) else { return Err(Refusal::Unknown) };
+    plain_table(from, catalog).map(|(table, alias)| (&**select, table, alias))
+}
+
+fn read(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+    let (select, table, alias) = one_table(query, catalog)?;
+    if select.distinct.is_some() {
         return Err(Refusal::Unknown);
     }
-    let [from] = select.from.as_slice() else { return Err(Refusal::Unknown) };
-    let (table, alias) = plain_table(from, catalog)?;
     let lock = lock(query, alias.as_deref().unwrap_or(&table.name))?;
     let mut compiler = Compiler::over(&table, alias, params);
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
     let selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
     let limit = limit(&mut compiler, query)?;
-    let order = order(&mut compiler, query, &table, &selection)?;
+    let order = order(&mut compiler, (query, select), &table, &selection)?;
     let short = match &selection.access {
         Access::Points(points) if lock.is_some() => limit.is_none() && (points.len() == 1 || order == Order::Any),
         Access::Range { .. } if lock.is_some() => false,
@@ -124,7 +132,6 @@ fn lock(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
 fn is_plain(select: &Select) -> bool {
     let no_groups = matches!(&select.group_by, GroupByExpr::Expressions(groups, modifiers) if groups.is_empty() && modifiers.is_empty());
     no_groups
-        && select.distinct.is_none()
         && select.top.is_none()
         && select.into.is_none()
         && select.lateral_views.is_empty()
@@ -160,7 +167,12 @@ enum Order {
 }
 
 /// ORDER BY, as far as the key gives it for nothing.
-fn order(compiler: &mut Compiler<'_>, query: &Query, table: &Table, selection: &Selection) -> Result<Order> {
+fn order(
+    compiler: &mut Compiler<'_>,
+    (query, select): (&Query, &Select),
+    table: &Table,
+    selection: &Selection,
+) -> Result<Order> {
     let Some(order_by) = &query.order_by else { return Ok(Order::Any) };
     let OrderByKind::Expressions(expressions) = &order_by.kind else { return Err(Refusal::Unknown) };
     if order_by.interpolate.is_some() {
@@ -175,15 +187,8 @@ fn order(compiler: &mut Compiler<'_>, query: &Query, table: &Table, selection: &
     let mut rest = key[fixed..].iter();
     let mut order = Order::Any;
     for expression in expressions {
-        // A name in ORDER BY is an output column's first; only plain columns of the table are the same both ways.
-        let (Expr::Identifier(_) | Expr::CompoundIdentifier(_)) = &expression.expr else {
-            return Err(Refusal::Unknown);
-        };
-        let aliased = query.body.as_select().is_some_and(|select| {
-            select.projection.iter().any(|item| matches!(item, SelectItem::ExprWithAlias { .. }))
-        });
-        let Scalar::Column(column) = compiler.expr(&expression.expr)?.scalar else { return Err(Refusal::Unknown) };
-        if aliased || expression.with_fill.is_some() {
+        let column = sorted_column(compiler, select, &expression.expr)?;
+        if expression.with_fill.is_some() {
             return Err(Refusal::Unknown);
         }
         if key[..fixed].iter().any(|known| known.at == column) {
@@ -197,6 +202,20 @@ fn order(compiler: &mut Compiler<'_>, query: &Query, table: &Table, selection: &
         order = direction;
     }
     Ok(order)
+}
+
+/// The table's column that an item of ORDER BY names. A bare name means an output column first, so an alias of that name is refused.
+pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: &Expr) -> Result<usize> {
+    let is_alias = |name| {
+        let has_it = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == folded(name));
+        select.projection.iter().any(has_it)
+    };
+    let is_column =
+        matches!(expr, Expr::CompoundIdentifier(_)) || matches!(expr, Expr::Identifier(name) if !is_alias(name));
+    match is_column.then(|| compiler.expr(expr)).transpose()?.map(|typed| typed.scalar) {
+        Some(Scalar::Column(column)) => Ok(column),
+        _ => Err(Refusal::Unknown),
+    }
 }
 
 /// In what order the keys of a selection come.

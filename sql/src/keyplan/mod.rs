@@ -9,12 +9,13 @@
 //!
 //! `compile` makes a plan from the statement, or refuses it: then the statement goes the general way. Running is in `run`. A
 //! plan holds no values: literals of the simple protocol have become parameters before, so one plan serves every
-//! statement that looks the same. Not here: joins, aggregates, ORDER BY other than the key's, subqueries.
+//! statement that looks the same. `short` sorts and aggregates the few rows of such a plan. Not here: joins, groups, subqueries.
 
 pub mod access;
 pub mod by_index;
 pub mod compile;
 pub mod run;
+pub mod short;
 
 use catalog::{Sequence, system::oids};
 

@@ -118,14 +118,23 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     }))
 }
 
-/// Appends the projection of a stored row, if the filter lets it through.
-pub fn project(plan: &ReadPlan, key: &[u8], value: &Bytes, env: &Env<'_>, out: &mut Rows) -> SqlResult<()> {
-    let mut row = vec![Datum::Null; plan.wanted.len()];
-    plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
-    let env = Env { row: &row, ..*env };
-    if passes(&plan.selection, &env)? {
-        plan.projection.eval(&env, &mut out.datums)?;
-        out.count += 1;
+/// Appends the projections of the stored rows that the filter lets through.
+pub fn project<'r>(
+    plan: &ReadPlan,
+    stored: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>,
+    env: &Env<'_>,
+    out: &mut Rows,
+) -> SqlResult<()> {
+    let (stored, mut row) = (stored.into_iter(), vec![Datum::Null; plan.wanted.len()]);
+    out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
+    for (key, value) in stored {
+        row.fill(Datum::Null);
+        plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
+        let env = Env { row: &row, ..*env };
+        if passes(&plan.selection, &env)? {
+            plan.projection.eval(&env, &mut out.datums)?;
+            out.count += 1;
+        }
     }
     Ok(())
 }
@@ -173,11 +182,8 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
                 many => txn.get_many(many).await?,
             };
             let mut rows = Rows::default();
-            for (key, value) in keys.iter().zip(values) {
-                if let Some(value) = value {
-                    project(read, key, &value, &env, &mut rows)?;
-                }
-            }
+            let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            project(read, found, &env, &mut rows)?;
             Ok(Read::Rows(rows))
         }
         Access::Range { prefix, low, high } => {
@@ -289,9 +295,7 @@ impl RangeScan {
         let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
         let mut rows = Rows::default();
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
-        for (key, value) in &page.rows {
-            project(plan, key, value, &env, &mut rows)?;
-        }
+        project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
         Ok(Some(rows))
     }
 }

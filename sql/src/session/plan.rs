@@ -21,7 +21,10 @@ use sqlparser::ast::{self, Statement};
 
 use super::{own::OwnStatement, settings, step::Field};
 use crate::{
-    keyplan::{KeyPlan, ModifyPlan, compile},
+    keyplan::{
+        KeyPlan, ModifyPlan, compile,
+        short::{self, ShortRead},
+    },
     query::{self, normalise},
     row_engine::{RowChange, RowPlan},
     scalar::{Env, Refusal},
@@ -92,6 +95,8 @@ pub struct StatementPlan {
     pub linked: Linked,
     /// The row engine's statement is about many rows, as a run has found out: it runs over columns, where they take it.
     pub large: Arc<AtomicBool>,
+    /// What runs in the row engine's place while the statement is about few rows.
+    pub short: Option<Arc<ShortRead>>,
 }
 
 /// What a session says about a statement that is to be planned.
@@ -192,6 +197,7 @@ impl StatementPlan {
             linked: Linked::No,
             as_of: None,
             large: Arc::default(),
+            short: None,
         }
     }
 
@@ -493,7 +499,8 @@ impl StatementPlanner {
             Err(Refusal::Error(error)) => return self.rows(sql, catalog, said, Some(error)),
             Ok(_) | Err(Refusal::Unknown) => {}
         }
-        self.rows(sql, catalog, said, None)
+        let plan = self.rows(sql, catalog, said, None)?;
+        Ok(StatementPlan { short: short_read(statement, &plan, catalog).map(Arc::new), ..plan })
     }
 
     /// Everything that has no key plan is the row engine's. `refused` is why there is none: it is said when that waits there, too.
@@ -526,6 +533,17 @@ impl StatementPlanner {
         }
         Ok(plan)
     }
+}
+
+/// The short read for a plan of the row engine, if the statement has one with the same result types.
+fn short_read(statement: &Statement, plan: &StatementPlan, catalog: &CatalogSnapshot) -> Option<ShortRead> {
+    let (Statement::Query(query), PlanKind::Rows(rows)) = (statement, &plan.kind) else { return None };
+    if rows.calls || rows.volatile || rows.has_domain_parameters() || shows_names(plan) {
+        return None;
+    }
+    let short = short::compile(query, catalog, &plan.param_types)?;
+    let types = plan.fields.as_ref()?.iter().map(|field| &field.column_type.pg_type);
+    (types.eq(&short.types) && is_permitted(&short.read, catalog)).then_some(short)
 }
 
 /// The user's privileges on the whole table cover a key plan. Columns, policies and refusals are left to the row engine.

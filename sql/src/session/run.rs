@@ -360,7 +360,7 @@ impl Session {
             let client = self.gateway.client();
             let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
             if let Some(value) = value {
-                keyrun::project(read, key, &value, &env, &mut rows)?;
+                keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
         }
         self.checked()?;
@@ -411,6 +411,12 @@ impl Session {
                 keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
                 keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
             },
+            PlanKind::Rows(_)
+                if let Some(short) = &statement.short
+                    && let Some(rows) = guarded(self, Box::pin(short.run(&work))).await? =>
+            {
+                few(shape, rows, Tag::Select)
+            }
             PlanKind::Rows(plan) => {
                 let depth = self.settings.frames();
                 let running = Box::pin(self.run_rows(plan, &statement.large, &mut work, shape)).await;

@@ -28,6 +28,7 @@ use catalog::{
     store::{self, SAMPLES, SUMMARIES, statistics_key},
     types::ColumnType,
 };
+use futures::FutureExt;
 use kv::{Client, Instant, Run, ScanOptions};
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -38,7 +39,7 @@ pub use self::sample::{ColumnSummary, Summary};
 use crate::{
     GatewayConfig,
     counters::{Counter, Counters},
-    query::scan::store::ScanSpec,
+    query::{engine, scan::store::ScanSpec},
     session::simple::others_first,
 };
 
@@ -59,9 +60,9 @@ const LEAST_CHANGES: u64 = 50;
 const PAGE_BYTES: u64 = 256 << 10;
 
 /// Column blocks are built ahead for columns whose values have at most so many bytes on average.
-const NARROW_BYTES: u32 = 16;
+pub(crate) const NARROW_BYTES: u32 = 16;
 /// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
-const BLOCKS_FROM_ROWS: u64 = 50_000;
+pub(crate) const BLOCKS_FROM_ROWS: u64 = 50_000;
 /// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
 const BLOCK_PAUSE: Duration = Duration::from_millis(30);
 
@@ -246,9 +247,18 @@ impl Statistics {
         }
     }
 
-    async fn analyze_if_stale(&self, table: &Table, changes: u64) -> SqlResult<()> {
+    async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
         let is_stale = self.of_table(table.storage_id).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
-        if is_stale { self.analyze(table, true).await } else { Ok(()) }
+        if !is_stale {
+            return Ok(());
+        }
+        let (statistics, table) = (Arc::clone(self), Arc::clone(table));
+        let analysis = async move { statistics.analyze(&table, true).await };
+        let Some(background) = engine::background() else { return analysis.await };
+        // Dropping the result ends the analysis.
+        let (analysis, result) = analysis.remote_handle();
+        background.spawn(analysis);
+        result.await
     }
 }

@@ -60,6 +60,8 @@ struct Busy {
     turn_is_due: bool,
     writes: Vec<LogWrite>,
     writing: bool,
+    /// A turn is scheduled for held appends.
+    has_alarm: bool,
     applies: Vec<ApplyTask>,
     applying: bool,
     /// Making and sending; taking. In order each.
@@ -99,6 +101,7 @@ impl StoreHost {
             turn_is_due: false,
             writes: Vec::new(),
             writing: false,
+            has_alarm: false,
             applies: Vec::new(),
             applying: false,
             snapshots: Default::default(),
@@ -198,6 +201,7 @@ impl StoreHost {
             busy.core.turn(now, events)
         };
         self.handle.answer(&mut effects);
+        self.set_alarm();
         self.observe();
         effects.log.iter().for_each(|write| self.show_writes(write));
         for (store, messages) in std::mem::take(&mut effects.sends) {
@@ -224,6 +228,20 @@ impl StoreHost {
                 host.handle.complete(Event::UpkeepDone);
             });
         }
+    }
+
+    /// Held appends may be due before the next tick.
+    fn set_alarm(self: &Arc<Self>) {
+        let due = {
+            let mut busy = self.busy.lock();
+            let Some(due) = busy.core.holds_appends_until().filter(|_| !busy.has_alarm) else { return };
+            busy.has_alarm = true;
+            due
+        };
+        self.later(due.since(self.drivers.machine.clock.now()), "alarm", 0, |host| {
+            host.busy.lock().has_alarm = false;
+            host.wake();
+        });
     }
 
     /// Starts all writes that wait, when none is on its way.

@@ -89,13 +89,14 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
     let mut maker = Maker { rng, schema, relations: 0 };
-    let statements = match maker.below(20) {
+    let statements = match maker.below(21) {
         0..5 => maker.filtered(),
         5..10 => vec![(maker.reading(), None)],
         10 => vec![maker.joined_change()],
         11 => vec![maker.insertion()],
         12 => vec![maker.merge()],
         13 => return vec![maker.copy()],
+        20 => vec![(maker.short_read(), None)],
         _ => vec![(maker.call(), None)],
     };
     let protocol = maker.pick(&[Protocol::Simple, Protocol::Simple, Protocol::Text, Protocol::Binary]);
@@ -127,6 +128,30 @@ impl<'a> Maker<'a> {
         let plain = table.columns.iter().map(|column| name(column.name.to_owned(), column.kind));
         let qualified = table.columns.iter().map(|column| name(format!("{}.{}", table.name, column.name), column.kind));
         (table.name, plain.chain(qualified).collect())
+    }
+
+    /// A sort or plain aggregates over a closed range of keys, or over one value of an index.
+    fn short_read(&mut self) -> Tree {
+        let table = self.table();
+        let indexed = table.columns.iter().find(|column| table.indexed.first() == Some(&column.name));
+        let keys = match indexed.filter(|_| self.once_in(2)) {
+            Some(column) => Tree::form(Sort::Value, &format!("{} = {{}}", column.name), [self.literal(column.kind)]),
+            None => {
+                let ends = [self.number_of(&["0", "1", "2", "3"]), self.number_of(&["2", "4", "9"])];
+                Tree::form(Sort::Value, "id BETWEEN {} AND {}", ends)
+            }
+        };
+        let [one, other] = [(); 2].map(|()| table.columns[self.below(table.columns.len())].name);
+        let [first, second] = [(); 2].map(|()| self.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]));
+        let aggregate = self.pick(&["count", "sum", "min", "max"]);
+        let (list, order) = match self.below(4) {
+            0 => (format!("count(*), {aggregate}({one})"), String::new()),
+            1 => (format!("DISTINCT {one}, {other}"), format!(" ORDER BY {one}{first}, {other}{second}")),
+            2 => (format!("{other} AS {one}, id"), format!(" ORDER BY {}.{one}{first}, id{second}", table.name)),
+            _ => (other.to_owned(), format!(" ORDER BY {one}{first}, id{second}")),
+        };
+        let pages = self.pick(&["", "", " LIMIT 2", " OFFSET 1", " LIMIT 1 OFFSET 2", " LIMIT 0"]);
+        Tree::form(Sort::Query, &format!("SELECT {list} FROM {} WHERE {{}}{order}{pages}", table.name), [keys])
     }
 
     /// One condition in three statements: they must find the same rows.

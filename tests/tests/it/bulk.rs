@@ -24,13 +24,16 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
     copy(&client, "t", (1..=14_000).rev()).await.unwrap();
     rows(&client, "COMMIT").await;
     rows(&client, "CREATE UNIQUE INDEX ON t (s)").await;
-    rows(&client, "BEGIN; TRUNCATE t").await;
+    rows(&client, "CREATE TABLE u (LIKE t INCLUDING INDEXES)").await;
+    rows(&client, "INSERT INTO u SELECT * FROM t").await;
+    rows(&client, "BEGIN; CREATE TABLE open AS SELECT * FROM u; TRUNCATE t").await;
     copy(&client, "t", 1..=5_000).await.unwrap();
     cluster.cut_power(&[0, 1, 2]);
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "14000|42000");
+    assert_eq!(rows(&client, "SELECT count(*), sum(n), to_regclass('open') IS NULL FROM u").await, "14000|42000|t");
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 0, lpad('9999', 200, '0'))").await, "23505");
     cluster.nodes()[0].ctl(&["region", "verify", "--all"]).unwrap();
 }
@@ -68,14 +71,33 @@ async fn scans_of_column_blocks_see_every_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    let block_bytes = || async { crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] };
+    rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
+    copy(&client, "t", 1..=63_000).await.unwrap();
+    rows(&client, "COMMIT").await;
+    let built = block_bytes().await;
+    assert!((1e6..4e6).contains(&built), "{built}");
+    rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
+    assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
+    assert_eq!(block_bytes().await, built, "a new block would have only the column n");
+    rows(&client, "UPDATE t SET n = n + 1 WHERE id IN (19999, 20000)").await;
+    assert_eq!(rows(&client, "SELECT sum(n) FROM t").await, "189002");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn analyze_builds_blocks_of_the_narrow_columns() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let client = node.connect().await.unwrap();
     let block_bytes = || async { crate::metrics::scrape(node).await.unwrap()["flaredb_column_block_bytes"] };
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n numeric(9, 1), s text)").await;
-    copy(&client, "t", 1..=50_000).await.unwrap();
+    copy(&client, "t", (1..=50_000).rev()).await.unwrap();
     rows(&client, "COMMIT").await;
+    assert_eq!(block_bytes().await, 0.0, "the rows did not come in the key's order");
     rows(&client, "ANALYZE t").await;
     let built = block_bytes().await;
     assert!((1e6..4e6).contains(&built), "{built}");

@@ -51,8 +51,10 @@ fn divide_rounded(dividend: i128, divisor: i128) -> i128 {
 
 impl Decimal {
     /// `mantissa × 10^−scale`. `None` with more than 38 digits or a scale above 38.
+    #[inline]
     pub fn new(mantissa: i128, scale: u8) -> Option<Self> {
-        (scale <= MAX_PRECISION && digits(mantissa) <= u32::from(MAX_PRECISION)).then_some(Decimal { mantissa, scale })
+        const LIMIT: u128 = 10_u128.pow(MAX_PRECISION as u32);
+        (scale <= MAX_PRECISION && mantissa.unsigned_abs() < LIMIT).then_some(Decimal { mantissa, scale })
     }
     /// Above all other values and equal to itself, as in PostgreSQL.
     pub const NAN: Decimal = Decimal { mantissa: 0, scale: NAN_SCALE };

@@ -6,11 +6,11 @@
 //! decimals, so a result has one scale per column where PostgreSQL chooses it per value: a quotient shows
 //! [`DIVISION_SCALE`] digits behind the point.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, Datum as ArrowDatum, Decimal128Array},
-    compute::kernels::numeric,
+    compute::kernels::{arity, numeric},
     datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float32Type, Float64Type, i256},
     error::ArrowError,
 };
@@ -208,6 +208,9 @@ fn scale_of(operand: &dyn ArrowDatum) -> i8 {
 
 /// numeric arithmetic, exact in 256 bits and then fitted into 128.
 fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Result<ArrayRef> {
+    if let Some(array) = narrow_decimal(op, left, right, scale) {
+        return Ok(Arc::new(array.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?));
+    }
     let (l, r) = (decimals(left), decimals(right));
     let (ls, rs) = (scale_of(left), scale_of(right));
     let len = if l.scalar { r.array.len() } else { l.array.len() };
@@ -220,6 +223,42 @@ fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i
     }
     let array = Decimal128Array::from(values).with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?;
     Ok(Arc::new(array))
+}
+
+/// Sums, differences and exact products of mantissas that fit 64 bits. Such results have 38 digits at most. `None` for all other operands.
+fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Option<Decimal128Array> {
+    let factor = |operand| 10_i64.checked_pow(u32::try_from(scale - scale_of(operand)).ok()?).map(i128::from);
+    match op {
+        Operator::Multiply if scale_of(left) + scale_of(right) == scale => each_narrow(left, right, |a, b| a * b),
+        Operator::Plus | Operator::Minus => {
+            let (of_left, of_right) = (factor(left)?, factor(right)? * if op == Operator::Plus { 1 } else { -1 });
+            each_narrow(left, right, |a, b| a * of_left + b * of_right)
+        }
+        _ => None,
+    }
+}
+
+/// `None` for a mantissa beyond 64 bits, and for a NULL that stands for all rows.
+fn each_narrow(
+    left: &dyn ArrowDatum,
+    right: &dyn ArrowDatum,
+    compute: impl Fn(i128, i128) -> i128,
+) -> Option<Decimal128Array> {
+    let ((left, left_is_scalar), (right, right_is_scalar)) = (left.get(), right.get());
+    let (left, right) = (left.as_primitive_opt::<Decimal128Type>()?, right.as_primitive_opt::<Decimal128Type>()?);
+    let all_fit = Cell::new(true);
+    let one = |a: i128, b: i128| {
+        let narrow = (i128::from(a as i64), i128::from(b as i64));
+        all_fit.set(all_fit.get() & (narrow == (a, b)));
+        compute(narrow.0, narrow.1)
+    };
+    let only = |array: &Decimal128Array| array.iter().next().flatten();
+    let result = match (left_is_scalar, right_is_scalar) {
+        (true, false) => only(left).map(|a| right.unary(|b| one(a, b)))?,
+        (false, true) => only(right).map(|b| left.unary(|a| one(a, b)))?,
+        _ => arity::binary(left, right, one).ok()?,
+    };
+    all_fit.get().then_some(result)
 }
 
 /// One operation on (mantissa, scale) pairs; the mantissa of the result at `scale`, rounded half away from zero.
@@ -274,6 +313,18 @@ mod tests {
         let err = decimal_value(Operator::Divide, (1, 0), (0, 0), 2).unwrap_err();
         assert_eq!(err, SqlError::division_by_zero());
         assert!(decimal_value(Operator::Multiply, (i128::MAX / 4, 0), (10, 0), 0).is_err());
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn narrow_decimals_equal_wide_ones(a: i64, b: i64, shift in 0..3, scales in (0..20_i8, 0..20_i8), op in 0..3_usize) {
+            let (op, a) = ([Operator::Plus, Operator::Minus, Operator::Multiply][op], i128::from(a) << shift);
+            let array = |value: i128, scale| Decimal128Array::from(vec![value]).with_precision_and_scale(38, scale).unwrap();
+            let scale = result_scale(op, scales.0, scales.1);
+            let wide = decimal_value(op, (a, scales.0), (b.into(), scales.1), scale).ok();
+            let got = decimal(op, &array(a, scales.0), &array(b.into(), scales.1), scale).ok();
+            assert_eq!(got.map(|array| array.as_primitive::<Decimal128Type>().value(0)), wide);
+        }
     }
 
     #[test]

@@ -212,18 +212,21 @@ fn is_joinable(
     let output = plan.schema().columns().into_iter().filter(|_| !matches!(question, Question::Value));
     let output: Vec<Column> = output.collect();
     Ok(check_subquery_expr(node, &plan, expr).is_ok()
-        && !filters_aggregate_by_outer(&plan)?
+        && !filters_aggregate_by_outer(&plan, question)?
         && plan.rewrite(&mut pulled).is_ok()
         && pulled.can_pull_up
         && names_differ(pulled.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
 /// A condition over an aggregate's row names an outer column. Where that fails, DataFusion 56 gives the count of no rows instead of NULL.
-fn filters_aggregate_by_outer(plan: &LogicalPlan) -> Result<bool> {
+/// EXISTS and IN over groups have no such row.
+fn filters_aggregate_by_outer(plan: &LogicalPlan, question: Question<'_>) -> Result<bool> {
+    let may_be_wrong = |node: &LogicalPlan| {
+        let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };
+        Ok(aggregate.group_expr.is_empty() || matches!(question, Question::Value))
+    };
     plan.exists(|node| match node {
-        LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => {
-            filter.input.exists(|below| Ok(matches!(below, LogicalPlan::Aggregate(_))))
-        }
+        LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => filter.input.exists(may_be_wrong),
         _ => Ok(false),
     })
 }

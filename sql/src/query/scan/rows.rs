@@ -13,31 +13,37 @@ use catalog::{
 };
 
 use super::schema_of;
-use crate::codec::{TableCodec, row::Stored};
+use crate::codec::{
+    TableCodec,
+    row::{self, Payload, Stored},
+    table::Cell,
+};
 
 /// Which columns of which rows: made once for a scan.
 #[derive(Debug)]
 pub struct RowShape {
     codec: TableCodec,
-    /// Positions in the descriptor, in the order of the output.
-    columns: Vec<usize>,
+    /// For each column of the output: its builder.
+    output: Vec<usize>,
+    /// For each builder.
     types: Vec<ColumnType>,
-    wanted: Vec<bool>,
+    /// For each column of the table: its builder, if it is wanted.
+    places: Vec<Option<usize>>,
     schema: SchemaRef,
 }
 
 impl RowShape {
     /// `columns` are positions in the table's columns.
     pub fn new(table: &TableDescriptor, columns: Vec<usize>) -> Self {
-        let mut wanted = vec![false; table.columns.len()];
-        columns.iter().for_each(|at| wanted[*at] = true);
-        RowShape {
-            codec: TableCodec::new(table),
-            types: columns.iter().map(|at| table.columns[*at].column_type).collect(),
-            schema: Arc::new(schema_of(table, &columns)),
-            wanted,
-            columns,
-        }
+        let (mut places, mut types) = (vec![None; table.columns.len()], Vec::new());
+        let place = |at: &usize| {
+            *places[*at].get_or_insert_with(|| {
+                types.push(table.columns[*at].column_type);
+                types.len() - 1
+            })
+        };
+        let output = columns.iter().map(place).collect();
+        RowShape { codec: TableCodec::new(table), schema: Arc::new(schema_of(table, &columns)), output, types, places }
     }
 
     /// Of the batches.
@@ -48,8 +54,7 @@ impl RowShape {
     /// Starts a batch.
     pub fn builder(self: &Arc<Self>) -> RowBuilder {
         RowBuilder {
-            builders: self.types.iter().map(|column_type| ColumnBuilder::stored(*column_type, 0)).collect(),
-            row: vec![Datum::Null; self.wanted.len()],
+            builders: self.types.iter().map(|column_type| (ColumnBuilder::stored(*column_type, 0), 0)).collect(),
             rows: 0,
             shape: Arc::clone(self),
         }
@@ -59,8 +64,8 @@ impl RowShape {
 /// Collects rows into a batch.
 pub struct RowBuilder {
     shape: Arc<RowShape>,
-    builders: Vec<ColumnBuilder>,
-    row: Vec<Datum>,
+    /// Each with the number of its values.
+    builders: Vec<(ColumnBuilder, usize)>,
     rows: usize,
 }
 
@@ -71,10 +76,25 @@ impl RowBuilder {
         if self.builders.is_empty() {
             return Ok(());
         }
-        self.shape.columns.iter().for_each(|at| self.row[*at] = Datum::Null);
-        self.shape.codec.decode_into(key, value, Some(&self.shape.wanted), &mut self.row)?;
-        for (builder, at) in self.builders.iter_mut().zip(&self.shape.columns) {
-            builder.push(&self.row[*at])?;
+        let RowBuilder { shape, builders, rows } = self;
+        shape.codec.cells(
+            key,
+            value,
+            |at| shape.places[at].is_some(),
+            |at, cell| {
+                let Some(place) = shape.places[at] else { return Ok(()) };
+                let (builder, len) = &mut builders[place];
+                *len += 1;
+                match cell {
+                    Cell::Field(payload) if append_directly(builder, payload).is_some() => Ok(()),
+                    Cell::Field(payload) => builder.push(&value.datum(payload, shape.types[place])?),
+                    Cell::Datum(datum) => builder.push(&datum),
+                }
+            },
+        )?;
+        for (builder, len) in builders.iter_mut().filter(|(_, len)| len < rows) {
+            builder.push(&Datum::Null)?;
+            *len += 1;
         }
         Ok(())
     }
@@ -91,10 +111,28 @@ impl RowBuilder {
 
     /// The batch.
     pub fn finish(mut self) -> SqlResult<RecordBatch> {
-        let mut columns = Vec::from_iter(self.builders.iter_mut().map(ColumnBuilder::finish));
+        let mut columns = Vec::from_iter(self.builders.iter_mut().map(|(builder, _)| builder.finish()));
         columns.iter_mut().for_each(Array::shrink_to_fit);
+        let columns = self.shape.output.iter().map(|place| Arc::clone(&columns[*place])).collect();
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
         RecordBatch::try_new_with_options(Arc::clone(&self.shape.schema), columns, &options)
             .map_err(|error| SqlError::internal(error.to_string()))
     }
+}
+
+/// Appends a field of a common type without a datum in between. `None`: nothing was appended.
+#[inline]
+fn append_directly(builder: &mut ColumnBuilder, payload: Payload<'_>) -> Option<()> {
+    match (builder, payload) {
+        (ColumnBuilder::Int4(values), Payload::Varint(value)) => values.append_value(value.try_into().ok()?),
+        (ColumnBuilder::Int8(values), Payload::Varint(value)) => values.append_value(value),
+        (ColumnBuilder::Date(values), Payload::Varint(value)) => values.append_value(value.try_into().ok()?),
+        (ColumnBuilder::Timestamp(values), Payload::Varint(value)) => values.append_value(value),
+        (ColumnBuilder::Text(values), Payload::Bytes(bytes)) => values.append_value(std::str::from_utf8(bytes).ok()?),
+        (ColumnBuilder::Numeric(values, scale), Payload::Bytes(bytes)) => {
+            values.append_value(row::unpack(bytes).filter(|value| value.scale() == *scale)?.mantissa());
+        }
+        _ => return None,
+    }
+    Some(())
 }

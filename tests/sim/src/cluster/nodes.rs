@@ -142,7 +142,7 @@ impl<T: Tenant> Nodes<T> {
                 ..StoreConfig::new(StoreId(0), rng.random())
             },
             client: kv::ClientConfig { seed: rng.random(), plant: bug.of_kv(), ingest_bytes: 0, ..client },
-            blocks: blocks::LIMITS,
+            caches: blocks::LIMITS,
             verify_every: Duration::ZERO,
             rules: bug.rules(cluster.software.rules.clone()),
             #[cfg(feature = "planted-bugs")]

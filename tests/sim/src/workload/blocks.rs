@@ -1,4 +1,4 @@
-//! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks and from the row store.
+//! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks, and through the row cache.
 //!
 //! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
 
@@ -27,8 +27,11 @@ const LOAD_ROWS: u64 = 5;
 /// Between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
-/// So small that blocks are folded, dropped and refused all the time.
-pub const LIMITS: kv::BlockLimits = kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 };
+/// So small that blocks and segments are folded, dropped and refused all the time.
+pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
+    blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
+    rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
+};
 /// The push-down that wants keys alone.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 /// The push-down that wants values as well.
@@ -133,6 +136,11 @@ async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
     let of_rows = Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| pair(&spec, &row.key, &row.value)));
     if of_blocks != of_rows {
         seat.world.fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
+    }
+    let key = key(seat.rng.random_range(numbers));
+    let alone = txn.get(&key).await?.map(|value| pair(&spec, &key, &value));
+    if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {
+        seat.world.fail(format!("at {} the row {key:?} differs from its column block", txn.start_ts()));
     }
     Ok("snapshots read twice")
 }

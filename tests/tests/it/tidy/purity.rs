@@ -13,6 +13,7 @@ const PURE: &[&str] = &[
     "raftstore/src/keys.rs",
     "raftstore/src/verify/tree.rs",
     "kv/src/blocks/",
+    "kv/src/row_cache/",
     "kv/src/run.rs",
     "kv/src/codec",
     "kv/src/mvcc",

@@ -1,0 +1,267 @@
+//! The row cache: the newest version of each key of recently read key ranges, in the leader's memory. PURE.
+//!
+//! ```text
+//!   segment [b, g)    b@7   c@9 locked   e@3 deleted   f@12         a read at 10:  b, and no row for d and e
+//!                                                                                  c and f come from the row store
+//! ```
+//!
+//! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of PostgreSQL's buffer pool does.
+//! A read that misses fills the segment that begins at its key. Writes go through: the engine reports each batch.
+//!
+//! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from a batch that is being written.
+//!
+//! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request must see it.
+//! - The cache is no snapshot. It answers the whole read of one key or nothing, so each key is read at one instant.
+//! - A fill opens a watch before it takes its snapshot. A segment with a write during the watch is not kept.
+//! - A write that a segment can't follow drops the segment.
+//!
+//! Follower reads, reverse scans and pushed-down scans do not use the cache.
+
+mod segment;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    ops::Bound,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use proto::{Cf, KeyRange, Timestamp};
+use raftstore::engine::WriteOp;
+use smallvec::SmallVec;
+
+pub use segment::Segment;
+
+use crate::{
+    codec,
+    mvcc::{lock, reader::Latest},
+};
+
+/// A larger value ends a segment. Its copy would cost more than the seek that it saves.
+pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
+/// A full cache fills a segment for one of so many misses. Data that is far larger than the cache then costs little more than without a cache.
+const MISSES_FOR_A_FILL: u64 = 32;
+
+/// Bounds of a store's row cache.
+#[derive(Clone, Copy, Debug)]
+pub struct RowCacheLimits {
+    /// Bytes of all segments; 0 keeps none.
+    pub memory_bytes: usize,
+    /// Rows of a new segment at most. A segment that grows to twice as many is dropped.
+    pub rows: usize,
+}
+
+impl Default for RowCacheLimits {
+    fn default() -> Self {
+        RowCacheLimits { memory_bytes: 128 << 20, rows: 128 }
+    }
+}
+
+/// What the cache says about one key of a scan.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Visible {
+    /// The value at the read's timestamp.
+    Value(Bytes),
+    /// The key has a lock or a newer version: the row store must answer.
+    Unknown,
+}
+
+/// The first rows of a range.
+#[derive(Debug, Default)]
+pub struct Scanned {
+    /// In key order, without deleted rows.
+    pub rows: Vec<(Bytes, Visible)>,
+    /// Where the next page begins; `None` at the end of the range.
+    pub resume: Option<Bytes>,
+}
+
+/// A fill under way.
+struct Watch {
+    start: Bytes,
+    /// The lowest key from `start` on that was written since the watch began.
+    first_written: Option<Vec<u8>>,
+}
+
+/// Most keys fit, so a search of the tree follows no pointers to keys.
+type Start = SmallVec<[u8; 24]>;
+
+/// Segments by their first key. Their ranges do not overlap.
+#[derive(Default)]
+pub struct RowCache {
+    limits: RowCacheLimits,
+    segments: BTreeMap<Start, Segment>,
+    bytes: usize,
+    /// The hand of the CLOCK eviction.
+    hand: Start,
+    misses_while_full: AtomicU64,
+    watches: BTreeMap<u64, Watch>,
+    last_watch: u64,
+}
+
+fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Unbounded, Bound::Included(key))
+}
+
+fn from(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Included(key), Bound::Unbounded)
+}
+
+impl RowCache {
+    /// An empty cache.
+    pub fn new(limits: RowCacheLimits) -> Self {
+        RowCache { limits, ..RowCache::default() }
+    }
+    /// The bounds.
+    pub fn limits(&self) -> RowCacheLimits {
+        self.limits
+    }
+    /// Memory of all segments, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn holding(&self, key: &[u8]) -> Option<&Segment> {
+        let (_, segment) = self.segments.range::<[u8], _>(up_to(key)).next_back()?;
+        segment.is_before_end(key).then_some(segment)
+    }
+
+    /// The newest state of a key. `None` for a key with a lock, and outside of all segments.
+    pub fn latest(&self, key: &[u8]) -> Option<Latest> {
+        self.holding(key)?.latest(key)
+    }
+
+    /// The rows of `range` at `ts`, up to `limit` rows or about `max_bytes`. `None` when the segments end earlier.
+    pub fn scan(&self, range: &KeyRange, ts: Timestamp, (limit, max_bytes): (u64, u64)) -> Option<Scanned> {
+        let (mut scanned, mut bytes, mut start) = (Scanned::default(), 0, &range.start);
+        loop {
+            let segment = self.holding(start)?;
+            for row in segment.rows_from(start) {
+                if !range.end.is_empty() && *row.key() >= *range.end {
+                    return Some(scanned);
+                }
+                if scanned.rows.len() as u64 >= limit || bytes >= max_bytes {
+                    return Some(Scanned { resume: Some(row.shared_key()), ..scanned });
+                }
+                bytes += row.bytes() as u64;
+                scanned.rows.extend(row.visible(ts).map(|visible| (row.shared_key(), visible)));
+            }
+            start = &segment.range.end;
+            if start.is_empty() || (!range.end.is_empty() && *start >= range.end) {
+                return Some(scanned);
+            }
+            if scanned.rows.len() as u64 >= limit {
+                return Some(Scanned { resume: Some(start.clone()), ..scanned });
+            }
+        }
+    }
+
+    /// The first key from `first` to `last` that no segment holds, if a segment is to be filled from there. Counts a miss.
+    pub fn wanted_from(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
+        let mut start = first;
+        while let Some(segment) = self.holding(start) {
+            start = Some(&segment.range.end[..]).filter(|end| !end.is_empty() && *end <= last)?;
+        }
+        let is_full = self.bytes >= self.limits.memory_bytes / 16 * 15;
+        let waits =
+            is_full && !self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL);
+        (self.limits.memory_bytes > 0 && !waits).then(|| Bytes::copy_from_slice(start))
+    }
+
+    /// Begins a watch for a fill. Returns its id, and the range from `start` up to the next segment.
+    pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
+        let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
+        self.last_watch += 1;
+        self.watches.insert(self.last_watch, Watch { start: start.clone(), first_written: None });
+        (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
+    }
+
+    /// Ends a watch, and keeps the segment that was read under it.
+    pub fn offer(&mut self, watch: u64, segment: Option<Segment>) {
+        let (Some(watch), Some(segment)) = (self.watches.remove(&watch), segment) else { return };
+        let is_stale = watch.first_written.is_some_and(|key| segment.is_before_end(&key));
+        if is_stale || self.starts_in(&segment.range).next().is_some() {
+            return;
+        }
+        self.bytes += segment.bytes();
+        self.segments.insert(Start::from_slice(&segment.range.start), segment);
+        self.evict();
+    }
+
+    /// The engine has written a batch.
+    pub fn written(&mut self, ops: &[WriteOp]) {
+        if self.segments.is_empty() && self.watches.is_empty() {
+            return;
+        }
+        let rows = self.limits.rows;
+        for op in ops {
+            match op {
+                WriteOp::Put(Cf::Data, key, record) => {
+                    let Some((key, ts)) = codec::split_versioned(key) else { continue };
+                    self.follow(key, |segment| segment.put_version(key, ts, record, rows));
+                }
+                WriteOp::Delete(Cf::Data, key) => {
+                    let Some((key, ts)) = codec::split_versioned(key) else { continue };
+                    self.follow(key, |segment| segment.outlives(key, ts));
+                }
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => {
+                    self.follow(key, |segment| segment.lock(key, rows));
+                }
+                WriteOp::Delete(Cf::Lock, key) => self.follow(key, |segment| segment.unlock(key)),
+                WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
+                    self.forget(&KeyRange::new(start.clone(), end.clone()));
+                }
+                WriteOp::Put(..) | WriteOp::Delete(Cf::Meta, _) | WriteOp::DeleteRange(Cf::Meta, ..) => {}
+            }
+        }
+        self.evict();
+    }
+
+    /// Any key of `range` may have changed.
+    pub fn forget(&mut self, range: &KeyRange) {
+        for start in Vec::from_iter(self.starts_in(range).cloned()) {
+            self.remove(&start);
+        }
+        self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
+    }
+
+    /// `change` returns whether the segment could follow the write.
+    fn follow(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
+        for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
+            if watch.first_written.as_deref().is_none_or(|first| key < first) {
+                watch.first_written = Some(key.to_vec());
+            }
+        }
+        let before = self.segments.range_mut::<[u8], _>(up_to(key)).next_back();
+        let Some((start, segment)) = before.filter(|(_, segment)| segment.is_before_end(key)) else { return };
+        self.bytes -= segment.bytes();
+        let has_followed = change(segment);
+        self.bytes += segment.bytes();
+        if !has_followed {
+            let start = start.clone();
+            self.remove(&start);
+        }
+    }
+
+    /// The first keys of the segments that overlap `range`.
+    fn starts_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Start> {
+        let first = self.holding(&range.start).map_or(&range.start, |segment| &segment.range.start);
+        let starts = self.segments.range::<[u8], _>(from(first)).map(|(start, _)| start);
+        starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])
+    }
+
+    fn remove(&mut self, start: &[u8]) {
+        self.bytes -= self.segments.remove(start).map_or(0, |segment| segment.bytes());
+    }
+
+    /// Evicts segments that were not read since the hand last passed them, until the rest fits.
+    fn evict(&mut self) {
+        while self.bytes > self.limits.memory_bytes {
+            let mut ahead = self.segments.range_mut::<[u8], _>(from(&self.hand));
+            let unused = ahead.find_map(|(start, segment)| (!segment.take_use()).then(|| start.clone()));
+            self.hand = unused.clone().unwrap_or_default();
+            unused.into_iter().for_each(|start| self.remove(&start));
+        }
+    }
+}

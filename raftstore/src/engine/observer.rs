@@ -1,0 +1,37 @@
+//! Tells a cache above the engine of every change to the state.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use proto::KeyRange;
+
+use super::WriteOp;
+
+/// Hears of each change on the writer's thread, after the change is visible and before the writer goes on.
+/// So the observer knows a log entry before the entry counts as applied.
+pub trait Observer: Send + Sync + 'static {
+    /// A batch was written.
+    fn written(&self, ops: &[WriteOp]);
+    /// Files with keys of `range` were ingested.
+    fn ingested(&self, range: &KeyRange);
+}
+
+/// The place for an engine's one observer.
+#[derive(Default)]
+pub struct ObserverSlot(RwLock<Option<Arc<dyn Observer>>>);
+
+impl ObserverSlot {
+    /// Replaces the observer.
+    pub fn set(&self, observer: Arc<dyn Observer>) {
+        *self.0.write() = Some(observer);
+    }
+
+    pub(super) fn written(&self, ops: &[WriteOp]) {
+        self.0.read().iter().for_each(|observer| observer.written(ops));
+    }
+
+    /// The caller of an ingestion calls this, because the engine does not know the keys of a file.
+    pub fn ingested(&self, range: &KeyRange) {
+        self.0.read().iter().for_each(|observer| observer.ingested(range));
+    }
+}

@@ -1,0 +1,72 @@
+//! Thrifty replication: a follower that the quorum does not need gets its appends in batches (Moraru et al., EPaxos, 2013, section 6.2).
+//!
+//! ```text
+//!   leader           e1   e2   e3   e4   e5
+//!   prompt follower  e1   e2   e3   e4   e5      five frames, five syncs
+//!   spare follower   e1             e2-e4        one frame and one sync for each pause
+//! ```
+//!
+//! The followers that last completed a quorum are the prompt ones. When one of them stalls, a spare follower answers first and takes its place.
+//! A commit then waits for one pause at most. Appends that are further apart than the pause go to all followers at once.
+//! Every other message leaves at once, and takes the held appends for its store along, in order.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use proto::{StoreId, wire::RaftMessage};
+
+use crate::clock::Instant;
+
+/// Held bytes for one store at most. A larger frame would save nothing more.
+const HELD_BYTES_AT_MOST: usize = 64 << 10;
+
+/// The messages for one store that have not left.
+#[derive(Default)]
+struct Lane {
+    held: Vec<RaftMessage>,
+    bytes: usize,
+    /// Appends for a spare follower wait until then.
+    pause_ends: Option<Instant>,
+}
+
+/// The order of other stores, and the appends that wait for them.
+#[derive(Default)]
+pub(super) struct Spares {
+    /// Stores whose acknowledgement was needed for a quorum, the latest first.
+    order: Vec<StoreId>,
+    lanes: BTreeMap<StoreId, Lane>,
+}
+
+impl Spares {
+    /// An acknowledgement of `store` was needed for a quorum.
+    pub(super) fn was_needed(&mut self, store: StoreId) {
+        if self.order.first() != Some(&store) {
+            self.order.retain(|known| *known != store);
+            self.order.insert(0, store);
+        }
+    }
+
+    /// Lower for a store that is to be asked earlier.
+    pub(super) fn rank(&self, store: StoreId) -> usize {
+        self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
+    }
+
+    /// Takes a message. `may_wait`: the message is an append for a spare follower.
+    pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
+        let lane = self.lanes.entry(store).or_default();
+        lane.bytes += message.message.len();
+        lane.held.push(message);
+        lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
+    }
+
+    /// The messages that leave now. A new `pause` begins for their stores.
+    pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
+        let is_due = |lane: &Lane| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
+        let take = |lane: &mut Lane| std::mem::replace(lane, Lane { pause_ends: Some(now + pause), ..Lane::default() });
+        self.lanes.iter_mut().filter(|(_, lane)| is_due(lane)).map(|(store, lane)| (*store, take(lane).held)).collect()
+    }
+
+    /// When the next held message is due.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.lanes.values().filter(|lane| !lane.held.is_empty()).filter_map(|lane| lane.pause_ends).min()
+    }
+}
