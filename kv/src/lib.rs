@@ -87,6 +87,6 @@ pub use proto::wire::RowLockMode;
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::RowCacheLimits;
 pub use run::{Rows, Run};
-pub use service::{CacheLimits, Drained, PastReads, Service};
+pub use service::{CacheLimits, PastReads, Quiesced, Service};
 pub use space::{SpaceError, Spaces};
 pub use store::RegionStore;

@@ -142,8 +142,8 @@ impl Steps {
     async fn transfer_leader(&self, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
         let region = self.region(target)?;
         let held = || refused("transactions hold row locks in the region");
-        let _drained = match step.spares_row_locks {
-            true => Some(self.service.drain_row_locks(&region).await.ok_or_else(held)?),
+        let _quiesced = match step.spares_row_locks {
+            true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(held)?),
             false => None,
         };
         Ok(self.store.transfer_leader(target, StoreId(step.to_store)).await?)

@@ -121,6 +121,8 @@ pub struct Effects {
     pub log: Option<LogWrite>,
     /// What happens to the state, done in order.
     pub apply: Vec<ApplyTask>,
+    /// A leader is among the replicas that apply, so callers may wait for that.
+    pub leader_applies: bool,
     /// Sync the state engine, then purge the log, in the background; one at a time.
     pub upkeep: bool,
     /// What to do about snapshots, in the background.

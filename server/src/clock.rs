@@ -59,6 +59,11 @@ impl Default for Tasks {
 }
 
 impl Tasks {
+    /// The runtime of the tasks.
+    pub fn runtime(&self) -> &Handle {
+        &self.1
+    }
+
     /// Completes when [`Tasks::close`] was called and every task has ended.
     pub async fn wait(&self) {
         self.0.wait().await;

@@ -157,7 +157,7 @@ impl Call<'_> {
                 return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
             Taken::Gated => {
-                clock.sleep(super::drain::POLL).await;
+                clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
             Taken::Waits(waiting) => waiting,

@@ -24,12 +24,12 @@
 mod blocks;
 mod caches;
 mod callers;
-mod drain;
 mod load;
 mod locking;
 mod past;
 mod pd_time;
 mod proposal;
+mod quiesce;
 mod read;
 mod rows;
 mod safe_point;
@@ -71,9 +71,9 @@ use crate::{
 
 use caches::Caches;
 use callers::{Caller, Callers};
-pub use drain::Drained;
 pub use past::PastReads;
 use pd_time::PdTime;
+pub use quiesce::Quiesced;
 use rows::Rows;
 use safe_point::SafePoint;
 use turns::Turns;

@@ -38,7 +38,7 @@ struct State {
     locks: RowLocks,
     waiting: BTreeMap<(Timestamp, Bytes), Call>,
     next: u64,
-    /// Regions whose leadership is about to move (`drain.rs`), with the youngest transaction that may still claim a row there.
+    /// Regions whose leadership is about to move (`quiesce.rs`), with the youngest transaction that may still claim a row there.
     gates: BTreeMap<RegionId, Timestamp>,
 }
 

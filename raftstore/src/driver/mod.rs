@@ -31,7 +31,7 @@ use tracing::error;
 
 use crate::{
     Applier, Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
-    effect::{Applied, Effects, LogWrite},
+    effect::{Applied, ApplyTask, Effects, LogWrite},
     engine::Engine,
     log::{LogBatch, LogEngine},
 };
@@ -88,6 +88,7 @@ impl RunningStore {
             hasher: hasher.queue(),
             stopping: stopping.clone(),
             writes: Vec::new(),
+            applies: Vec::new(),
         };
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
             shorten_slices();
@@ -151,6 +152,8 @@ struct StoreLoop {
     stopping: Arc<AtomicBool>,
     /// Not begun yet, in order.
     writes: Vec<LogWrite>,
+    /// Put off for one turn, in order.
+    applies: Vec<ApplyTask>,
 }
 
 impl StoreLoop {
@@ -198,11 +201,15 @@ impl StoreLoop {
             self.upkeep.start();
         }
         effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
-        if effects.apply.is_empty() {
+        // A follower writes and acknowledges first, because a commit waits for that and nobody waits for its applying.
+        let may_wait = self.applies.is_empty() && !effects.leader_applies && !self.writes.is_empty();
+        self.applies.extend(effects.apply);
+        if may_wait || self.applies.is_empty() {
             return Ok(Vec::new());
         }
         let begun = self.clock.now();
-        let applied = self.applier.run(effects.apply).map_err(|e| format!("applying failed: {e}"))?;
+        let applied =
+            self.applier.run(std::mem::take(&mut self.applies)).map_err(|e| format!("applying failed: {e}"))?;
         self.count_applied(begun, &applied);
         self.applier.take_marked().into_iter().for_each(|marked| self.hasher.push(marked));
         Ok(vec![Event::Applied(applied)])

@@ -332,9 +332,18 @@ impl StoreCore {
 
     fn effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_batch();
-        let Outbox { seen, gone, merged, resolved, replies, apply, .. } = out;
-        let mut effects =
-            Effects { seen, gone, merged, resolved, replies, apply, room: self.room, ..Effects::default() };
+        let Outbox { seen, gone, merged, resolved, replies, apply, leader_applies, .. } = out;
+        let mut effects = Effects {
+            seen,
+            gone,
+            merged,
+            resolved,
+            replies,
+            apply,
+            leader_applies,
+            room: self.room,
+            ..Effects::default()
+        };
         out.needed.into_iter().for_each(|store| self.spares.was_needed(store));
         for (store, envelope) in out.messages {
             let is_spare = |replica: &Replica| replica.is_spare(store, |store| self.spares.rank(store));

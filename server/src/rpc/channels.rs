@@ -13,6 +13,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use super::inline::Executor;
 use crate::tls::Tls;
 
 /// On loopback and in a data centre a connection is there in milliseconds; a host that takes longer is down.
@@ -50,9 +51,17 @@ impl Channels {
 
     /// A connection that is not shared. `limit` bounds each call.
     pub fn open(&self, address: &str, limit: Option<Duration>) -> Result<Channel, tonic::transport::Error> {
-        let endpoint = limit.into_iter().fold(endpoint(address)?, Endpoint::timeout);
+        Ok(self.lazily(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
+    }
+
+    /// A connection that is not shared, whose tasks run on `executor`.
+    pub(super) fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
+        Ok(self.lazily(address, endpoint(address)?.executor(executor)))
+    }
+
+    fn lazily(&self, address: &str, endpoint: Endpoint) -> Channel {
         let (address, tls) = (address.to_owned(), self.tls.clone());
-        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone()))))
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone())))
     }
 
     /// The connection to `address` (`host:port`). Fails only on an address that can't be one.

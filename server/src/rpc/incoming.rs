@@ -22,7 +22,7 @@ use crate::{
     tls::{self, Tls, certificate::CertificateRole},
 };
 
-/// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs one to each other node.
+/// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs two to each other node.
 const CONNECTIONS: usize = 2048;
 /// Handshakes under way.
 const LOBBY: usize = 512;

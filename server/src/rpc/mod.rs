@@ -8,6 +8,7 @@
 //! ```
 //!
 //! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`).
+//! Raft's frames have a connection of their own, which the store loop writes to itself (`inline`).
 //!
 //! A call to this very node never comes here: it is handed over without serialising. What is *not* done
 //! here: retries and routing. A call either brings an answer or an error that says whether it was sent.
@@ -17,6 +18,7 @@ mod call_streams;
 pub mod channels;
 pub mod client;
 mod incoming;
+mod inline;
 mod public_kv;
 pub mod server;
 pub mod services;

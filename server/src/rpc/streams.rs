@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ Raft.Stream
-//!       never waits                       full: dropped      takes all that waits into one frame
+//!       never waits                       full: dropped      takes all that waits into one frame;
+//!                                                            runs on the store loop for a small frame
 //! ```
 //!
 //! Dropping is safe: Raft sends again. Waiting is not: the store loop serves all regions.
@@ -25,11 +26,12 @@ use parking_lot::Mutex;
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
 use raftstore::snapshot::Outgoing;
 use tokio::sync::mpsc;
-use tonic::Status;
+use tonic::{Status, transport::Channel};
 
 use super::{
     MESSAGE_BYTES_MAX,
     channels::{Channels, is_tls_fault, reason},
+    inline::InlineTasks,
     snapshots,
     stubs::raft_client::RaftClient,
 };
@@ -41,17 +43,26 @@ const QUEUE_FRAMES: usize = 4096;
 /// A frame takes waiting messages until it has this many bytes: enough to amortise a frame, far below the limit of a message.
 const FRAME_BYTES: usize = 1 << 20;
 
+/// A larger frame is left to the runtime: the store loop would spend too long on its copies and its encryption.
+const INLINE_BYTES: usize = 64 << 10;
+
 /// Between attempts to open a stream. Short, because an election may wait for it.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 /// A stream that has lasted so long has reached its peer: neither a failed connection nor a silent host takes longer.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
+/// The sender's end of one stream.
+struct Queue {
+    frames: mpsc::Sender<RaftFrame>,
+    connection: Arc<InlineTasks>,
+}
+
 /// Streams to other nodes, opened with the first frame for an address.
 pub struct RaftStreams {
     channels: Arc<Channels>,
     tasks: Tasks,
-    queues: Mutex<HashMap<String, mpsc::Sender<RaftFrame>>>,
+    queues: Mutex<HashMap<String, Arc<Queue>>>,
     dropped: AtomicU64,
 }
 
@@ -65,25 +76,37 @@ impl RaftStreams {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    fn open(&self, address: &str) -> mpsc::Sender<RaftFrame> {
-        let (queue, waiting) = mpsc::channel(QUEUE_FRAMES);
-        let waiting = Arc::new(Mutex::new(waiting));
-        let stream = PeerStream { address: address.into(), channels: self.channels.clone(), waiting };
-        self.tasks.run("raft stream", stream.run());
+    fn queue(&self, address: &str) -> Arc<Queue> {
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(address) {
+            return queue.clone();
+        }
+        let (frames, waiting) = mpsc::channel(QUEUE_FRAMES);
+        let connection = Arc::new(InlineTasks::new(self.tasks.runtime().clone()));
+        let queue = Arc::new(Queue { frames, connection: connection.clone() });
+        let (channels, stream) =
+            (self.channels.clone(), PeerStream { address: address.into(), waiting: Arc::new(Mutex::new(waiting)) });
+        self.tasks.run("raft stream", async move {
+            let channel = channels.open_on(&stream.address, connection.executor()).ok();
+            tokio::select! {
+                () = stream.run(channel) => {}
+                () = connection.run() => {}
+            }
+        });
+        queues.insert(address.to_owned(), queue.clone());
         queue
     }
 }
 
 impl FrameSender for RaftStreams {
     fn send(&self, address: &str, frame: RaftFrame) {
-        let mut queues = self.queues.lock();
-        let queue = match queues.get(address) {
-            Some(queue) => queue,
-            None => queues.entry(address.to_owned()).or_insert(self.open(address)),
+        let (queue, is_small) = (self.queue(address), size(&frame.messages) <= INLINE_BYTES);
+        let push = || {
+            if let Err(mpsc::error::TrySendError::Full(lost)) = queue.frames.try_send(frame) {
+                self.dropped.fetch_add(lost.messages.len() as u64, Ordering::Relaxed);
+            }
         };
-        if let Err(mpsc::error::TrySendError::Full(lost)) = queue.try_send(frame) {
-            self.dropped.fetch_add(lost.messages.len() as u64, Ordering::Relaxed);
-        }
+        if is_small { queue.connection.inline(push) } else { push() }
     }
 
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing) {
@@ -94,17 +117,16 @@ impl FrameSender for RaftStreams {
 
 struct PeerStream {
     address: Arc<str>,
-    channels: Arc<Channels>,
     waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
 }
 
 impl PeerStream {
-    /// Until the sender is dropped.
-    async fn run(self) {
+    /// Until the sender is dropped. `channel` is `None` for an address that can't be one.
+    async fn run(&self, channel: Option<Channel>) {
         // Since the peer was last reached: whether the log has blamed TLS.
         let (address, mut logged) = (&*self.address, None);
         while !self.waiting.lock().is_closed() {
-            let mut stream = std::pin::pin!(self.connect_and_send());
+            let mut stream = std::pin::pin!(self.connect_and_send(channel.clone()));
             let end = match tokio::time::timeout(ESTABLISHED_AFTER, &mut stream).await {
                 Ok(end) => end,
                 Err(_) => {
@@ -125,8 +147,8 @@ impl PeerStream {
     }
 
     /// Sends until the stream ends, and returns why it did.
-    async fn connect_and_send(&self) -> Status {
-        let Ok(channel) = self.channels.to(&self.address) else {
+    async fn connect_and_send(&self, channel: Option<Channel>) -> Status {
+        let Some(channel) = channel else {
             return Status::invalid_argument("the address is not HOST:PORT");
         };
         let frames = Frames { introduced: false, waiting: self.waiting.clone() };
@@ -163,9 +185,12 @@ impl Stream for Frames {
     }
 }
 
+fn size(messages: &[RaftMessage]) -> usize {
+    messages.iter().map(|m| m.message.len()).sum()
+}
+
 /// Frames of one queue go from one store to one store, so their messages may share a frame.
 fn take_more(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
-    let size = |messages: &[RaftMessage]| messages.iter().map(|m| m.message.len()).sum::<usize>();
     let mut bytes = size(&frame.messages);
     while bytes < FRAME_BYTES {
         let Ok(more) = waiting.try_recv() else { break };

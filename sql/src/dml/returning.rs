@@ -102,6 +102,17 @@ impl Projection {
         self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
     }
 
+    /// The same as [`Projection::eval`] for a row that is not needed afterwards. Columns in the table's order are moved, not copied.
+    pub fn consume(&self, row: &mut [Datum], env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
+        let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
+        let columns = || self.scalars.iter().map(column);
+        if !columns().all(|at| at.is_some()) || !columns().is_sorted_by(|one, next| one < next) {
+            return self.eval(&Env { row, ..*env }, out);
+        }
+        out.extend(columns().flatten().map(|at| std::mem::take(&mut row[at])));
+        Ok(())
+    }
+
     /// Appends the list's values for a row.
     pub fn eval(&self, env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
         for scalar in &self.scalars {

@@ -18,6 +18,7 @@ use catalog::{
 use pg::CastContext;
 use sqlparser::ast::{BinaryOperator, Expr};
 
+use crate::query::scan::bounds::Fitted;
 use crate::scalar::{Compiler, Env, Function, Refusal, Scalar, Typed};
 
 /// Most points one statement asks for; more are read as a table.
@@ -34,31 +35,27 @@ pub struct KeyValue {
     cast: Option<Box<Function>>,
 }
 
-/// What a key value is in one run.
-pub enum KeyDatum {
-    /// A value of the column's type.
-    Value(Datum),
-    /// NULL, or a number the column's type cannot hold: no row equals it.
-    Nothing,
-}
-
 impl KeyValue {
     /// Its value. 0A000 for a bound that is a numeric with more digits than a key holds.
-    pub fn eval(&self, env: &Env<'_>) -> SqlResult<KeyDatum> {
+    pub fn eval(&self, env: &Env<'_>) -> SqlResult<Fitted> {
         Ok(match (self.scalar.eval(env)?, &self.cast) {
-            (Datum::Null, _) => KeyDatum::Nothing,
+            (Datum::Null, _) => Fitted::Nothing,
             (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.to)) {
-                Err(_) if self.comparison == Comparison::Equal => KeyDatum::Nothing,
-                narrow => KeyDatum::Value(Datum::Numeric(narrow?)),
+                Err(_) if self.comparison == Comparison::Equal => Fitted::Nothing,
+                narrow => Fitted::Value(Datum::Numeric(narrow?)),
             },
             (Datum::Text(text), _) if self.to == PgType::Bpchar => {
-                KeyDatum::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
+                Fitted::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
             }
-            (datum, None) => KeyDatum::Value(datum),
-            (datum, Some(cast)) => match cast.call(&[datum], env) {
-                Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => KeyDatum::Nothing,
-                cast => KeyDatum::Value(cast?),
-            },
+            (datum, None) => Fitted::Value(datum),
+            (datum, Some(cast)) => {
+                match cast.call(std::slice::from_ref(&datum), env) {
+                    Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {
+                        if datum.as_i64() < Some(0) { Fitted::Below } else { Fitted::Above }
+                    }
+                    cast => Fitted::Value(cast?),
+                }
+            }
         })
     }
 }
@@ -310,9 +307,7 @@ fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Opti
         _ if from == to => None,
         (PgType::Text, PgType::Varchar) => None,
         _ if from.is_integer() && to.is_integer() => {
-            // A value that does not fit the column's type says nothing simple about an inequality.
-            let context = if comparison == Comparison::Equal { CastContext::Assignment } else { CastContext::Implicit };
-            let Some(cast) = Function::cast(from.plain(), to.plain(), context) else { return Ok(None) };
+            let Some(cast) = Function::cast(from.plain(), to.plain(), CastContext::Assignment) else { return Ok(None) };
             Some(Box::new(cast))
         }
         _ => return Ok(None),

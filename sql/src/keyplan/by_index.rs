@@ -12,7 +12,7 @@ use proto::KeyRange;
 
 use super::{
     Access, KeyPlan, ReadPlan,
-    access::{Bound, KeyDatum, KeyValue},
+    access::{Bound, KeyValue},
     run::{Rows, project},
 };
 use crate::{
@@ -34,10 +34,8 @@ const SPARE_ROWS: usize = 8;
 fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(of.len() + 1);
     for value in of {
-        match value.eval(env)? {
-            KeyDatum::Value(datum) => values.push(datum),
-            KeyDatum::Nothing => return Ok(None),
-        }
+        let Fitted::Value(datum) = value.eval(env)? else { return Ok(None) };
+        values.push(datum);
     }
     Ok(Some(values))
 }
@@ -52,7 +50,8 @@ fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<
     Ok(keys)
 }
 
-fn ranges(
+/// The keys between the bounds; `None` for no keys at all.
+pub(super) fn key_range(
     prefix: &[KeyValue],
     (low, high): (Option<&Bound>, Option<&Bound>),
     form: &KeyForm,
@@ -63,12 +62,8 @@ fn ranges(
     let Some((_, column)) = form.columns().get(values.len()) else {
         return Ok(Some(KeyRange::new(start.clone(), prefix_end(&start))));
     };
-    let side = |bound: Option<&Bound>| -> SqlResult<Option<(Fitted, bool)>> {
-        let Some(bound) = bound else { return Ok(None) };
-        Ok(Some(match bound.value.eval(env)? {
-            KeyDatum::Value(datum) => (Fitted::Value(datum), bound.inclusive),
-            KeyDatum::Nothing => (Fitted::Nothing, bound.inclusive),
-        }))
+    let side = |bound: Option<&Bound>| {
+        bound.map(|bound| bound.value.eval(env).map(|value| (value, bound.inclusive))).transpose()
     };
     Ok(range(&start, &side(low)?, &side(high)?, *column))
 }
@@ -78,7 +73,7 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
     Ok(match access {
         Access::Points(of) => Spans::Points(points(of, form, env)?),
         Access::Range { prefix, low, high } => {
-            Spans::Ranges(ranges(prefix, (low.as_ref(), high.as_ref()), form, env)?.into_iter().collect())
+            Spans::Ranges(key_range(prefix, (low.as_ref(), high.as_ref()), form, env)?.into_iter().collect())
         }
     })
 }

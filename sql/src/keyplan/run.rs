@@ -2,25 +2,24 @@
 
 use std::{future::Future, sync::Arc};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use catalog::{
     Sequence,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
 use kv::{LockedRow, RowLockMode, Scan, ScanOptions, Txn};
-use proto::KeyRange;
 
 use super::{
     Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
-    access::{Bound, KeyDatum, KeyValue},
-    by_index::{self, IndexRead},
+    access::KeyValue,
+    by_index::{self, IndexRead, key_range},
 };
 use crate::{
-    codec::{TableCodec, row::Stored},
+    codec::{KeyForm, TableCodec, row::Stored},
     counters::Counter,
     dml::{Pair, Projection, Target, target::Change},
-    query::scan::bounds::Spans,
+    query::scan::bounds::{Fitted, Spans},
     scalar::{Env, Scalar},
     statement::row_lock::RowLockClause,
     work::Work,
@@ -51,10 +50,8 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     'points: for point in points {
         let mut values = Vec::with_capacity(point.len());
         for value in point {
-            match value.eval(env)? {
-                KeyDatum::Value(datum) => values.push(datum),
-                KeyDatum::Nothing => continue 'points,
-            }
+            let Fitted::Value(datum) = value.eval(env)? else { continue 'points };
+            values.push(datum);
         }
         let key = codec.key_of(&values)?;
         if !keys.contains(&key) {
@@ -112,9 +109,11 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     }
     Ok(Some(match &selection.access {
         Access::Points(points) => Spans::Points(point_keys(points, codec, env)?),
-        Access::Range { prefix, low, high } => {
-            Spans::Ranges(key_range(codec, prefix, low.as_ref(), high.as_ref(), env)?.into_iter().collect())
-        }
+        Access::Range { prefix, low, high } => Spans::Ranges(
+            key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&plan.target().table), env)?
+                .into_iter()
+                .collect(),
+        ),
     }))
 }
 
@@ -130,9 +129,8 @@ pub fn project<'r>(
     for (key, value) in stored {
         row.fill(Datum::Null);
         plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
-        let env = Env { row: &row, ..*env };
-        if passes(&plan.selection, &env)? {
-            plan.projection.eval(&env, &mut out.datums)?;
+        if passes(&plan.selection, &Env { row: &row, ..*env })? {
+            plan.projection.consume(&mut row, env, &mut out.datums)?;
             out.count += 1;
         }
     }
@@ -187,7 +185,7 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
             Ok(Read::Rows(rows))
         }
         Access::Range { prefix, low, high } => {
-            let range = key_range(&read.target.codec, prefix, low.as_ref(), high.as_ref(), &env)?;
+            let range = key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&read.target.table), &env)?;
             let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
             let options =
                 ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
@@ -222,61 +220,6 @@ async fn lock_points(
         plan.projection.eval(&work.env(row), &mut rows.datums)?;
     }
     Ok(rows)
-}
-
-/// The keys between the bounds; `None` for no keys at all.
-fn key_range(
-    codec: &TableCodec,
-    prefix: &[KeyValue],
-    low: Option<&Bound>,
-    high: Option<&Bound>,
-    env: &Env<'_>,
-) -> SqlResult<Option<KeyRange>> {
-    let mut values = Vec::with_capacity(prefix.len() + 1);
-    for value in prefix {
-        match value.eval(env)? {
-            KeyDatum::Value(datum) => values.push(datum),
-            KeyDatum::Nothing => return Ok(None),
-        }
-    }
-    let mut border = |bound: &Bound| -> SqlResult<Option<Bytes>> {
-        let KeyDatum::Value(datum) = bound.value.eval(env)? else { return Ok(None) };
-        values.push(datum);
-        let key = codec.key_of(&values);
-        values.pop();
-        key.map(Some)
-    };
-    let start = match low {
-        None => None,
-        Some(bound) => match border(bound)? {
-            None => return Ok(None),
-            Some(key) => Some(if bound.inclusive { key } else { behind(&key) }),
-        },
-    };
-    let end = match high {
-        None => None,
-        Some(bound) => match border(bound)? {
-            None => return Ok(None),
-            Some(key) => Some(if bound.inclusive { behind(&key) } else { key }),
-        },
-    };
-    let whole = codec.key_of(&values)?;
-    let range = KeyRange::new(start.unwrap_or_else(|| whole.clone()), end.unwrap_or_else(|| behind(&whole)));
-    Ok((range.start < range.end).then_some(range))
-}
-
-/// The first key behind all that begin with `prefix`.
-fn behind(prefix: &[u8]) -> Bytes {
-    let mut end = BytesMut::from(prefix);
-    while let Some(last) = end.last_mut() {
-        if *last == u8::MAX {
-            end.truncate(end.len() - 1);
-        } else {
-            *last += 1;
-            break;
-        }
-    }
-    end.freeze()
 }
 
 /// A range under way.

@@ -157,13 +157,13 @@ async fn attempt(
 /// What EXPLAIN shows: the plan over columns, as it is for many rows. 0A000 for a statement that has none.
 pub async fn explained(
     plan: &RowPlan,
-    (settings, now_us): (&FormatSettings, i64),
+    (parameters, settings, now_us): (&[Value], &FormatSettings, i64),
     (backend, clock, client): (&Arc<Backend>, &Arc<dyn kv::Clock>, &kv::Client),
     statistics: &Statistics,
 ) -> SqlResult<Vec<query::profile::Line>> {
     let part = plan.main().filter(|_| plan.may_use_columns()).ok_or_else(refused)?;
     let facts = Arc::new(run::facts(plan, settings, now_us, backend));
-    let tree = memory::bounded(None, || part.statement.settled(&[], &facts))?;
+    let tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let on_locked = OnLocked::Wait;
     let statistics = &statistics.of(tables).await?;

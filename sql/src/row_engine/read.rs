@@ -359,8 +359,8 @@ fn line(table: &Table, by: Option<&str>) -> String {
 }
 
 /// What EXPLAIN shows of a plan, and whether it reads an index that only the row engine can read.
-pub fn explained_rows(plan: &RowPlan, facts: pg::Facts) -> (Vec<String>, bool) {
-    let run = pg::Run { parameters: Vec::new(), facts, host: Box::new(pg::NoHost), written: Vec::new() };
+pub fn explained_rows(plan: &RowPlan, parameters: Vec<pg::Value>, facts: pg::Facts) -> (Vec<String>, bool) {
+    let run = pg::Run { parameters, facts, host: Box::new(pg::NoHost), written: Vec::new() };
     let (mut lines, mut is_special) = (vec![ROW_ENGINE.to_owned()], false);
     for part in &plan.parts {
         for (scan, probed) in part.scans.iter().zip(&probed(plan, part, &run)) {

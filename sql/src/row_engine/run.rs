@@ -104,9 +104,9 @@ pub fn is_limit(error: &SqlError) -> bool {
 }
 
 /// The values of its parameters.
-pub fn parameters(plan: &RowPlan, work: &Work<'_>) -> SqlResult<Vec<Value>> {
+pub fn parameters(plan: &RowPlan, params: &[Datum]) -> SqlResult<Vec<Value>> {
     let types = plan.parameters.iter().map(|pg_type| pg_type.plain());
-    work.params.iter().zip(types).map(|(datum, to)| values::value(datum, to)).collect()
+    params.iter().zip(types).map(|(datum, to)| values::value(datum, to)).collect()
 }
 
 /// What functions may know of the session.

@@ -84,18 +84,20 @@ impl Session {
                 )
                 .await?
             }
-            PlanKind::Rows(plan) => match row_engine::explained_rows(plan, self.facts()) {
-                (lines, true) => lines,
-                (lines, false) => {
-                    let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
-                    let over_columns =
-                        row_engine::explained(plan, (&settings, now_us), around, self.gateway.statistics()).await;
-                    match over_columns {
-                        Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => lines,
-                        other => return other,
+            PlanKind::Rows(plan) => {
+                match row_engine::explained_rows(plan, row_engine::parameters(plan, params)?, self.facts()) {
+                    (lines, true) => lines,
+                    (lines, false) => {
+                        let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
+                        let run = (&row_engine::parameters(plan, params)?[..], &settings, now_us);
+                        let over_columns = row_engine::explained(plan, run, around, self.gateway.statistics()).await;
+                        match over_columns {
+                            Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => lines,
+                            other => return other,
+                        }
                     }
                 }
-            },
+            }
             _ => return Err(SqlError::unsupported("EXPLAIN of such a statement")),
         };
         Ok(lines.into_iter().map(Line::new).collect())

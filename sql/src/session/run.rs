@@ -440,7 +440,7 @@ impl Session {
         work: &mut Work<'_>,
         shape: Arc<RowShape>,
     ) -> SqlResult<Running> {
-        let (parameters, backend) = (row_engine::parameters(plan, work)?, Arc::clone(&self.backend));
+        let (parameters, backend) = (row_engine::parameters(plan, work.params)?, Arc::clone(&self.backend));
         let call = Call { parameters: &parameters, within: &Within::client(&plan.sql), backend: &backend };
         let guard = self.guard();
         let (count, rows) = match guard.run(Box::pin(self.by_size(plan, large, work, &call))).await? {

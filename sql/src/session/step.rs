@@ -199,7 +199,13 @@ impl RowBatch {
         let column_type = self.shape.types[column];
         match (datum, format) {
             (Datum::Null, _) => out.put_i32(-1),
-            (Datum::Text(text), _) if self.is_unpadded(column) => put_cell(text.as_str(), out),
+            (Datum::Text(text), _) if self.is_unpadded(column) => put_cell(text.as_bytes(), out),
+            (Datum::Text(text), _) if text.as_bytes().is_ascii() => {
+                let blanks = (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.as_bytes().len());
+                out.put_i32((text.as_bytes().len() + blanks) as i32);
+                out.extend_from_slice(text.as_bytes());
+                out.put_bytes(b' ', blanks);
+            }
             (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (_, Format::Text) => {
@@ -218,7 +224,7 @@ impl RowBatch {
     }
 }
 
-fn put_cell(text: &str, out: &mut BytesMut) {
-    out.extend_from_slice(&(text.len() as i32).to_be_bytes());
-    out.extend_from_slice(text.as_bytes());
+fn put_cell(text: impl AsRef<[u8]>, out: &mut BytesMut) {
+    out.extend_from_slice(&(text.as_ref().len() as i32).to_be_bytes());
+    out.extend_from_slice(text.as_ref());
 }

@@ -13,7 +13,9 @@ pub struct Text(Bytes);
 impl Text {
     /// Takes bytes that must be UTF-8.
     pub fn from_utf8(bytes: Bytes) -> Result<Self, std::str::Utf8Error> {
-        std::str::from_utf8(&bytes)?;
+        if !bytes.is_ascii() {
+            std::str::from_utf8(&bytes)?;
+        }
         Ok(Text(bytes))
     }
     /// The text.

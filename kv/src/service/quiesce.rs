@@ -1,4 +1,4 @@
-//! Draining a region of row locks before a leadership transfer that can wait. Row locks end with their leader, and their owners may get 40001.
+//! Quiescing the row locks of a region before a leadership transfer that can wait. Row locks end with their leader, and their owners may get 40001.
 //!
 //! ```text
 //!   watch the present owners ── gone ──► gate: younger transactions ask again ── no owner left ──► transfer ──► the gate opens
@@ -19,12 +19,12 @@ const WATCH: Duration = Duration::from_millis(500);
 const GATE: Duration = Duration::from_millis(250);
 
 /// A region without row locks. It gets none until this is dropped.
-pub struct Drained {
+pub struct Quiesced {
     rows: Arc<Rows>,
     region: RegionId,
 }
 
-impl Drop for Drained {
+impl Drop for Quiesced {
     fn drop(&mut self) {
         self.rows.open_gate(self.region);
     }
@@ -32,12 +32,12 @@ impl Drop for Drained {
 
 impl Service {
     /// Waits until no row of `region` is locked. `None`: transactions hold rows for too long. One call at a time for each region.
-    pub async fn drain_row_locks(&self, region: &Region) -> Option<Drained> {
+    pub async fn quiesce_row_locks(&self, region: &Region) -> Option<Quiesced> {
         let rows = &self.inner.rows;
         let present = rows.owners_in(&region.range);
         self.poll(WATCH, || rows.owners_in(&region.range).is_disjoint(&present)).await?;
-        let drained = Drained { rows: rows.clone(), region: region.id };
-        self.poll(GATE, || rows.narrow_gate(region.id, &region.range)).await.map(|()| drained)
+        let quiesced = Quiesced { rows: rows.clone(), region: region.id };
+        self.poll(GATE, || rows.narrow_gate(region.id, &region.range)).await.map(|()| quiesced)
     }
 
     async fn poll(&self, limit: Duration, holds: impl Fn() -> bool) -> Option<()> {

@@ -1,0 +1,147 @@
+//! The tasks of one HTTP/2 connection, run by the thread that has just given them work.
+//!
+//! A wake-up from outside of tokio's workers costs two changes of thread, because the woken worker wakes a sibling.
+//! The store loop therefore polls the connection's tasks itself, up to the write to the socket. That write never blocks.
+//! A task on the runtime polls them for every other event: answers, timers, and a socket that has room again.
+
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered, task::AtomicWaker};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+type Task = BoxFuture<'static, ()>;
+
+/// Rounds of polling in one call at most. A frame needs two: its body's task, then the connection's.
+const ROUNDS: usize = 4;
+
+/// The waker of all tasks.
+#[derive(Default)]
+struct Signal {
+    /// Cleared only under the lock of the tasks, right before they are polled.
+    is_woken: AtomicBool,
+    /// A thread polls the tasks, or is about to. That thread looks at `is_woken` once more when it is done.
+    is_inline: AtomicBool,
+    runtime_task: AtomicWaker,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, SeqCst);
+        if !self.is_inline.load(SeqCst) {
+            self.runtime_task.wake();
+        }
+    }
+}
+
+/// A set of tasks.
+pub struct InlineTasks {
+    running: Mutex<FuturesUnordered<Task>>,
+    added: Arc<Mutex<Vec<Task>>>,
+    signal: Arc<Signal>,
+    runtime: Handle,
+}
+
+/// Adds tasks to an [`InlineTasks`]. The tasks hold it, so it does not keep them alive.
+#[derive(Clone)]
+pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<Signal>);
+
+impl hyper::rt::Executor<Task> for Executor {
+    fn execute(&self, task: Task) {
+        if let Some(added) = self.0.upgrade() {
+            added.lock().push(task);
+            self.1.wake_by_ref();
+        }
+    }
+}
+
+impl InlineTasks {
+    /// An empty set, whose tasks use the sockets and timers of `runtime`.
+    pub fn new(runtime: Handle) -> Self {
+        InlineTasks { running: Mutex::default(), added: Arc::default(), signal: Arc::default(), runtime }
+    }
+
+    /// For the connection.
+    pub fn executor(&self) -> Executor {
+        Executor(Arc::downgrade(&self.added), self.signal.clone())
+    }
+
+    /// Polls the tasks whenever no other thread does. Never completes.
+    pub async fn run(&self) {
+        std::future::poll_fn(|context| {
+            self.signal.runtime_task.register(context.waker());
+            self.poll();
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Calls `give_work`, and polls the tasks that it wakes on this thread.
+    pub fn inline<T>(&self, give_work: impl FnOnce() -> T) -> T {
+        let _runtime = self.runtime.enter();
+        self.signal.is_inline.store(true, SeqCst);
+        let given = give_work();
+        self.poll();
+        self.signal.is_inline.store(false, SeqCst);
+        self.hand_over();
+        given
+    }
+
+    fn poll(&self) {
+        let Some(mut running) = self.running.try_lock() else { return };
+        let waker = Waker::from(self.signal.clone());
+        for _ in (0..ROUNDS).take_while(|_| self.signal.is_woken.swap(false, SeqCst)) {
+            running.extend(std::mem::take(&mut *self.added.lock()));
+            while let Poll::Ready(Some(())) = running.poll_next_unpin(&mut Context::from_waker(&waker)) {}
+        }
+        drop(running);
+        self.hand_over();
+    }
+
+    /// Leaves a wake-up that nobody has served to the runtime's task.
+    fn hand_over(&self) {
+        if self.signal.is_woken.load(SeqCst) {
+            self.signal.wake_by_ref();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::rt::Executor;
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn work_is_done_on_the_giving_thread_and_no_wake_up_is_lost() {
+        let tasks = Arc::new(InlineTasks::new(Handle::current()));
+        let ((give, mut given), (report, mut reports)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        tasks.executor().execute(Box::pin(async move {
+            while let Some(()) = given.recv().await {
+                report.send(std::thread::current().id()).unwrap();
+            }
+        }));
+        tasks.inline(|| give.send(()).unwrap());
+        assert_eq!(reports.try_recv(), Ok(std::thread::current().id()));
+
+        let (polled, other) = (tasks.clone(), give.clone());
+        Handle::current().spawn(async move { polled.run().await });
+        let outside = std::thread::spawn(move || (0..10_000).for_each(|_| other.send(()).unwrap()));
+        (0..10_000).for_each(|_| tasks.inline(|| give.send(()).unwrap()));
+        outside.join().unwrap();
+        for _ in 0..20_000 {
+            tokio::time::timeout(std::time::Duration::from_secs(30), reports.recv()).await.unwrap();
+        }
+    }
+}
