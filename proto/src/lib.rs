@@ -32,6 +32,8 @@
 //! | **Async commit** | a transaction over regions that is committed when locks stand on all its keys; the rest are its secondaries |
 //! | **Safe point** | older snapshots are refused; what only they see goes |
 //! | **Namespace** | a named part of the key space for the public KV service, strong or eventual; see `kv::space` |
+//! | **Spare follower** | a follower that the leader's next quorum does not need; it gets its appends in batches |
+//! | **Segment** | a key range in the row cache, with the newest version of each key |
 //! | **Key plan** | a statement compiled to key accesses; see `sql` |
 //!
 //! The messages are generated from `proto/proto/flaredb/v1/*.proto` into [`wire`]; types with rules of their

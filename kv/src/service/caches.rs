@@ -7,7 +7,7 @@ use proto::{
     wire::{KeyValue, ScanRequest},
 };
 use raftstore::{
-    RegionSnapshot,
+    RegionSnapshot, Target,
     engine::{Observer, WriteOp},
 };
 
@@ -61,8 +61,12 @@ impl Call<'_> {
     /// A reader for sorted `keys` whose latches are held. Row cache and snapshot then agree about these keys.
     pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
         let cache = self.inner.caches.rows.read();
-        let known = Vec::from_iter(keys.iter().filter_map(|key| Some((key.clone(), cache.latest(key)?))));
+        let mut known = Vec::from_iter(keys.iter().filter_map(|key| Some((key.clone(), cache.latest(key)?))));
         drop(cache);
+        // A later leader writes without these latches.
+        if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none() {
+            known.clear();
+        }
         Reader::for_keys(&*snapshot.engine, if known.len() == keys.len() { &[] } else { keys }).knowing(known)
     }
 
