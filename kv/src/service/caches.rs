@@ -64,7 +64,8 @@ impl Call<'_> {
         let mut known = Vec::from_iter(keys.iter().filter_map(|key| Some((key.clone(), cache.latest(key)?))));
         drop(cache);
         // A later leader writes without these latches.
-        if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none() {
+        if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
+        {
             known.clear();
         }
         Reader::for_keys(&*snapshot.engine, if known.len() == keys.len() { &[] } else { keys }).knowing(known)

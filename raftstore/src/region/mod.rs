@@ -626,7 +626,6 @@ impl Replica {
         let committed = ready.take_committed_entries();
         self.writes.applying = committed.last().map_or(self.writes.applying, |last| LogIndex(last.index));
         let committed = self.hold_back(committed, out);
-        out.leader_applies |= self.leads() && !committed.is_empty();
         out.apply(&self.region, committed);
         let wait = ready.must_sync() || self.writes.held > self.writes.persisted;
         self.node.advance_append_async(ready);

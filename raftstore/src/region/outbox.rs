@@ -39,7 +39,6 @@ pub(crate) struct Outbox {
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
     pub(crate) apply: Vec<ApplyTask>,
-    pub(crate) leader_applies: bool,
     /// What the changes of some regions begin with: a log that begins, or one that goes.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,

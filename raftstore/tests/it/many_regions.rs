@@ -63,7 +63,8 @@ impl Cluster {
         let store = |id| {
             let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
             bootstrap(&*engine, &*log, StoreId(id), &regions).unwrap();
-            let config = StoreConfig::new(StoreId(id), id);
+            // The clock moves only by ticks, so held appends would count for the next step.
+            let config = StoreConfig { spare_pause: Duration::ZERO, ..StoreConfig::new(StoreId(id), id) };
             let applier = Applier::new(engine.clone(), &config);
             let (core, handle) = StoreCore::open(config, engine, log.clone(), clock.clone()).unwrap();
             Store { core, handle, log, applier }

@@ -80,7 +80,7 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     copy(&client, "t", 1..=63_000).await.unwrap();
     rows(&client, "COMMIT").await;
     let built = block_bytes().await;
-    assert!((1e6..4e6).contains(&built), "{built}");
+    assert!((8e5..2e6).contains(&built), "{built}");
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
     assert_eq!(block_bytes().await, built, "a new block would have only the column n");
