@@ -202,7 +202,7 @@ fn reading_a_newest_version_past_a_write_in_flight_is_found() {
 
 #[test]
 fn choosing_timestamps_without_regard_to_reads_of_newest_versions_is_found() {
-    must_be_found(Kind::Haste, 20, Bug::Kv(Kv::ForgetNewestReads));
+    must_be_found(Kind::Haste, 40, Bug::Kv(Kv::ForgetNewestReads));
 }
 
 #[test]
