@@ -20,3 +20,9 @@ UPDATE t SET n = 999999999999999999999999999999999999.99 WHERE id < 3;
 SELECT sum(n) FROM t WHERE id BETWEEN 1 AND 2;
 UPDATE t SET n = 'NaN' WHERE id = 4;
 SELECT sum(n), max(n), min(n) FROM t WHERE id BETWEEN 3 AND 5;
+
+CREATE TABLE t (id int4 PRIMARY KEY, g int4, s text);
+CREATE INDEX ON t (g);
+INSERT INTO t SELECT i, 1, repeat('x', 5000) || i FROM generate_series(1, 600) i;
+SELECT count(s), sum(id) FROM t WHERE g = 1;
+SELECT id FROM t WHERE g = 1 ORDER BY s DESC LIMIT 2;

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Rows fetched at a time.
-const ROWS_AT_ONCE: usize = 256;
+pub(super) const ROWS_AT_ONCE: usize = 256;
 /// The same for a read with a LIMIT: a few more than it asks for, since some may not pass.
 const SPARE_ROWS: usize = 8;
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A short read belongs to a plan of the row engine, which has checked the statement and describes its result.
-//! The short read runs first, on the session's own thread. It gives up beyond [`MAX_ROWS`] keys, and for every value that it can't compute.
+//! The short read runs first, on the session's own thread. It gives up beyond [`MAX_ROWS`] keys or [`FIRST_BYTES`], and for every value that it can't compute.
 //! The row engine then runs the statement, and reports the errors.
 
 use std::{
@@ -29,7 +29,9 @@ use sqlparser::ast::{
 };
 
 use super::{
-    Access, KeyPlan, ReadPlan, access, compile,
+    Access, KeyPlan, ReadPlan, access,
+    by_index::ROWS_AT_ONCE,
+    compile,
     run::{self, Rows},
 };
 use crate::{
@@ -268,23 +270,26 @@ impl ShortRead {
     }
 }
 
-/// The keys and values in `spans`; of a range one more than [`MAX_ROWS`] at most.
+/// The keys and values in `spans`; of a range one more than [`MAX_ROWS`] at most. 0A000 beyond [`FIRST_BYTES`].
 async fn stored(txn: &Txn, spans: Spans) -> SqlResult<Vec<(Bytes, Bytes)>> {
-    let mut rows = Vec::new();
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut keep = |found: Vec<(Bytes, Bytes)>| {
+        bytes += found.iter().map(|(_, value)| value.len()).sum::<usize>();
+        rows.extend(found);
+        if bytes > FIRST_BYTES { Err(SqlError::unsupported("a short read of large rows")) } else { Ok(()) }
+    };
     match spans {
-        Spans::Points(keys) if keys.is_empty() => {}
         Spans::Points(keys) => {
-            let values = txn.get_many(&keys).await?;
-            rows.extend(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))));
+            for keys in keys.chunks(ROWS_AT_ONCE) {
+                let values = txn.get_many(keys).await?;
+                keep(keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))).collect())?;
+            }
         }
         Spans::Ranges(ranges) => {
             for range in ranges {
                 let mut scan = txn.scan(ScanOptions { range, limit: MAX_ROWS as u64 + 1, ..ScanOptions::default() });
                 while let Some(page) = scan.next_page().await? {
-                    rows.extend(page.rows);
-                    if rows.iter().map(|(_, value)| value.len()).sum::<usize>() > FIRST_BYTES {
-                        return Err(SqlError::unsupported("a short read of large rows"));
-                    }
+                    keep(page.rows)?;
                 }
             }
         }

@@ -85,11 +85,12 @@ impl Session {
                 .await?
             }
             PlanKind::Rows(plan) => {
-                match row_engine::explained_rows(plan, row_engine::parameters(plan, params)?, self.facts()) {
+                let parameters = row_engine::parameters(plan, params)?;
+                match row_engine::explained_rows(plan, parameters.clone(), self.facts()) {
                     (lines, true) => lines,
                     (lines, false) => {
                         let around = (&self.backend, &self.gateway.config().clock, self.gateway.client());
-                        let run = (&row_engine::parameters(plan, params)?[..], &settings, now_us);
+                        let run = (&parameters[..], &settings, now_us);
                         let over_columns = row_engine::explained(plan, run, around, self.gateway.statistics()).await;
                         match over_columns {
                             Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => lines,
