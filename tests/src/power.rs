@@ -10,6 +10,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -61,10 +62,16 @@ impl Power {
     /// Cuts every file under `data_dir` to what was synced; how many bytes went. The process must be dead.
     pub fn fail(&self, data_dir: &Path) -> u64 {
         let synced = synced_bytes(&fs::read_to_string(&self.journal).expect("the shim kept a journal"));
-        let mut lost = 0;
+        // A sync holds for every hard link of a file. RocksDB ingests a file through a second link, and syncs only that.
+        let mut inodes = BTreeMap::<u64, (PathBuf, u64)>::new();
         for path in files_under(data_dir) {
+            let bytes = synced.get(&path).copied().unwrap_or(0);
+            let (_, kept) = inodes.entry(fs::metadata(&path).expect("a file").ino()).or_insert((path, 0));
+            *kept = bytes.max(*kept);
+        }
+        let mut lost = 0;
+        for (path, kept) in inodes.into_values() {
             let size = fs::metadata(&path).expect("a file").len();
-            let kept = synced.get(&path).copied().unwrap_or(0).min(size);
             if kept < size {
                 lost += size - kept;
                 File::options().write(true).open(&path).and_then(|f| f.set_len(kept)).expect("our own file");
@@ -127,6 +134,19 @@ mod tests {
         assert!(!sync());
         power.suffer(None);
         assert!(sync());
+    }
+
+    #[test]
+    fn a_sync_holds_for_every_link_of_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data, power) = (dir.path().join("data"), Power::new(dir.path(), "n1"));
+        fs::create_dir(&data).unwrap();
+        let mut shell = Command::new("sh");
+        let script = "echo kept > a; ln a b; ln a c; sync b; echo more >> c";
+        power.wire(shell.args(["-c", script]).current_dir(&data));
+        assert!(shell.status().unwrap().success());
+        assert_eq!(power.fail(&data), 5);
+        assert_eq!(fs::read_to_string(data.join("b")).unwrap(), "kept\n");
     }
 
     #[test]

@@ -1,8 +1,13 @@
 //! Ingested files and column blocks on real processes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::SinkExt;
-use tests::cluster::{Cluster, refusal, rows};
+use tests::{
+    cluster::{Cluster, refusal, rows},
+    wait,
+};
 use tokio_postgres::Client;
 
 /// Copies rows `(id, id % 7, 200 digits)` into a table.
@@ -35,7 +40,9 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "14000|42000");
     assert_eq!(rows(&client, "SELECT count(*), sum(n), to_regclass('open') IS NULL FROM u").await, "14000|42000|t");
     assert_eq!(refusal(&client, "INSERT INTO t VALUES (0, 0, lpad('9999', 200, '0'))").await, "23505");
-    cluster.nodes()[0].ctl(&["region", "verify", "--all"]).unwrap();
+    // The cluster is ready with two nodes. The third may still be starting.
+    let verify = || async { cluster.nodes()[0].ctl(&["region", "verify", "--all"]) };
+    wait::until("all replicas are equal", Duration::from_secs(60), verify).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
