@@ -10,7 +10,7 @@ use std::{
 use proto::{Batch, Cf, Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, wire};
 use raftstore::{
     Instant, MonotonicClock, StoreConfig, StoreCore, StoreHandle, Target, Transport, bootstrap,
-    driver::{Drivers, RunningStore, shorten_slices},
+    driver::{Drivers, RunningStore, become_worker},
     engine::rocks::{RocksEngine, RocksOptions},
     log::FileLog,
     snapshot::Outgoing,
@@ -66,7 +66,7 @@ fn percentiles(mut times: Vec<u128>) -> (u128, u128) {
 
 fn main() {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(2).enable_all().on_thread_start(shorten_slices).build();
+    let runtime = runtime.worker_threads(2).enable_all().on_thread_start(become_worker).build();
     runtime.expect("threads").block_on(run());
 }
 

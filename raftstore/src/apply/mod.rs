@@ -110,6 +110,22 @@ impl Applier {
     }
 }
 
+/// Whether applying `tasks` is one small write to the engine: no sync, no file and no change of a region.
+pub(crate) fn is_brief(tasks: &[ApplyTask]) -> bool {
+    const BRIEF_BYTES: usize = 32 << 10;
+    let is_plain = |op: &wire::Op| matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::Move(_)));
+    let mut bytes = 0;
+    let mut is_brief = |entry: &Entry| {
+        bytes += entry.data.len();
+        bytes <= BRIEF_BYTES
+            && entry.get_entry_type() == EntryType::EntryNormal
+            && wire::Command::decode(entry.data.clone()).is_ok_and(|command| {
+                command.change.is_none() && command.proposals.iter().flat_map(|proposal| &proposal.ops).all(is_plain)
+            })
+    };
+    tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut is_brief)))
+}
+
 fn gives_birth(outcome: &EntryOutcome) -> bool {
     matches!(&outcome.change, Some(Ok(RegionChange::Split { born, .. })) if !born.is_empty())
 }
@@ -421,6 +437,17 @@ mod tests {
 
     fn put(key: &'static str, value: &'static str) -> Batch {
         batch(|b| b.put(Cf::Data, key.into(), value.into()))
+    }
+
+    #[test]
+    fn only_small_plain_entries_are_brief() {
+        let is = |batch: Batch| {
+            let entries = vec![entry(6, 1, vec![(region().epoch, batch)])];
+            is_brief(&[ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) }])
+        };
+        assert!(is(put("k", "v")));
+        assert!(!is(batch(|b| b.put(Cf::Data, "k".into(), vec![0; 40_000].into()))));
+        assert!(!is(batch(|b| b.mark(1))));
     }
 
     struct Bed {

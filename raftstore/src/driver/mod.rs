@@ -7,10 +7,14 @@
 //!  snapshots    making them for others · taking those that have arrived
 //! ```
 //!
-//! One thread does turns, log writes and applying: a commit then costs two wake-ups (the loop's, and that of whoever
-//! waits) and one fdatasync on each of the quorum's stores. What arrives while the disk works waits in the inbox and
-//! becomes one batch: the busier the store, the bigger the batches. A stalled disk stalls the loop, so that heartbeats
-//! stop and others elect: a dead disk is a dead store. The core does not depend on it: completions are events.
+//! The store loop does turns, log writes and applying: a commit costs one fdatasync on each of the quorum's stores.
+//! What arrives while the disk works waits in the inbox and becomes one batch: the busier the store, the bigger the batches.
+//! A stalled disk stalls the loop, so that heartbeats stop and others elect: a dead disk is a dead store.
+//! The core does not depend on it: completions are events.
+//!
+//! While the loop is parked, a worker that brings an event takes the turn itself (flat combining: Hendler et al., 2010).
+//! So a proposal leaves, and the last acknowledgement is applied and answered, without a change of thread.
+//! A worker never writes the log, and applies only small entries of leaders that need no sync. It wakes the loop for the rest.
 
 mod hasher;
 mod slice;
@@ -18,28 +22,48 @@ mod snapshots;
 mod upkeep;
 
 use std::{
+    cell::Cell,
     panic::AssertUnwindSafe,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
+    time::Duration,
 };
 
+use parking_lot::Mutex;
 use proto::wire::RaftMessage;
 use tracing::error;
 
 use crate::{
     Applier, Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
+    apply::is_brief,
     effect::{Applied, ApplyTask, Effects, LogWrite},
     engine::Engine,
     log::{LogBatch, LogEngine},
 };
 
-pub use slice::shorten_slices;
+use slice::shorten_slices;
 
 /// Messages that go to the transport in one call, bytes; a message alone may be bigger.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
+
+/// A worker's turn that takes longer has met a write stall or a large tick.
+const SLOW_TURN: Duration = Duration::from_millis(20);
+/// After a slow turn the store loop takes all turns for so long.
+const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Declares the calling thread a worker: it mostly waits, has ordinary priority, and holds no lock while it calls a store.
+/// A worker gets short time slices, and takes turns of parked stores.
+pub fn become_worker() {
+    shorten_slices();
+    IS_WORKER.set(true);
+}
 
 /// What a store runs on.
 pub struct Drivers {
@@ -76,7 +100,7 @@ impl RunningStore {
         let hasher = hasher::Hasher::start(handle.clone())?;
         let failed = drivers.failed.clone();
         let store = handle.store().0;
-        let mut store_loop = StoreLoop {
+        let store_loop = StoreLoop {
             applier: Applier::new(drivers.engine.clone(), core.config()),
             core,
             handle: handle.clone(),
@@ -89,20 +113,25 @@ impl RunningStore {
             stopping: stopping.clone(),
             writes: Vec::new(),
             applies: Vec::new(),
+            workers: Workers::default(),
         };
+        let shared = Arc::new(Mutex::new(Some(store_loop)));
+        let (own, is_stopping) = (shared.clone(), stopping.clone());
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
             shorten_slices();
-            let end = std::panic::catch_unwind(AssertUnwindSafe(|| store_loop.run()));
-            let reason = match end {
-                Ok(Ok(())) => return,
-                Ok(Err(reason)) => reason,
-                Err(panic) => panic_message(&*panic),
-            };
-            error!(store, reason, "the store stops");
-            failed(reason);
+            let mut held = None;
+            if let Err(reason) = caught(|| run(&own, &mut held, &is_stopping)) {
+                error!(store, reason, "the store stops");
+                failed(reason);
+            }
         })?;
-        let waker = thread.thread().clone();
-        handle.set_waker(move || waker.unpark());
+        let parked = thread.thread().clone();
+        handle.set_waker(move || {
+            let store_loop = IS_WORKER.get().then(|| shared.try_lock()).flatten();
+            if !store_loop.is_some_and(|mut store_loop| store_loop.as_mut().is_some_and(StoreLoop::turn_on_worker)) {
+                parked.unpark();
+            }
+        });
         Ok(RunningStore {
             stopping,
             store_loop: Some(thread),
@@ -138,7 +167,52 @@ pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string())).unwrap_or_else(|| "a panic".into())
 }
 
-/// The thread that owns the core.
+fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
+}
+
+/// The thread of the store loop. The loop is in `shared` only while it is parked, so no worker finds a loop that has ended.
+fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
+    // What was committed before the start is applied, and a lone voter leads, without waiting for a tick.
+    let mut is_first = true;
+    loop {
+        *held = shared.lock().take();
+        let Some(store_loop) = held else { return Ok(()) };
+        store_loop.workers.failure.take().map_or(Ok(()), Err)?;
+        let pause = loop {
+            if stopping.load(Ordering::Acquire) {
+                return Ok(());
+            }
+            let (events, now) = (store_loop.handle.take_events(), store_loop.clock.now());
+            let next_turn = store_loop.core.next_turn();
+            if std::mem::take(&mut is_first) || !events.is_empty() || now >= next_turn {
+                let completed = store_loop.turn(events)?;
+                store_loop.finish(completed)?;
+            } else if !store_loop.is_at_rest() {
+                let completed = if store_loop.writes.is_empty() { store_loop.apply()? } else { Vec::new() };
+                store_loop.finish(completed)?;
+            } else {
+                store_loop.workers.loop_wakes_at = Some(next_turn);
+                break next_turn.since(now);
+            }
+        };
+        *shared.lock() = held.take();
+        // An event that has arrived since the last look has left its mark, and the call returns at once.
+        std::thread::park_timeout(pause);
+    }
+}
+
+/// What workers have to know of the parked loop, and what they leave for it.
+#[derive(Default)]
+struct Workers {
+    /// `None` before the loop's first round.
+    loop_wakes_at: Option<Instant>,
+    /// No worker takes a turn before that.
+    not_before: Option<Instant>,
+    failure: Option<String>,
+}
+
+/// The core with what carries out its effects.
 struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
@@ -154,28 +228,37 @@ struct StoreLoop {
     writes: Vec<LogWrite>,
     /// Put off for one turn, in order.
     applies: Vec<ApplyTask>,
+    workers: Workers,
 }
 
 impl StoreLoop {
-    fn run(&mut self) -> Result<(), String> {
-        // What was committed before the start is applied, and a lone voter leads, without waiting for a tick.
-        self.round(Vec::new())?;
-        while !self.stopping.load(Ordering::Acquire) {
-            let events = self.handle.take_events();
-            let now = self.clock.now();
-            if events.is_empty() && now < self.core.next_turn() {
-                // An event that arrives from here on leaves its mark, and the call returns at once.
-                std::thread::park_timeout(self.core.next_turn().since(now));
-                continue;
-            }
-            self.round(events)?;
-        }
-        Ok(())
+    fn is_at_rest(&self) -> bool {
+        self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
     }
 
-    /// From events to rest: until neither applying nor writing is left to do.
-    fn round(&mut self, events: Vec<Event>) -> Result<(), String> {
-        let mut completed = self.turn(events)?;
+    /// Takes the waiting events on the calling thread. Returns whether the loop may stay parked.
+    fn turn_on_worker(&mut self) -> bool {
+        let begun = self.clock.now();
+        if self.workers.loop_wakes_at.is_none() || !self.is_at_rest() || Some(begun) < self.workers.not_before {
+            return false;
+        }
+        let turns = || {
+            let mut events = self.handle.take_events();
+            while self.decide(events) && is_brief(&self.applies) {
+                events = self.apply()?;
+            }
+            Ok(())
+        };
+        self.workers.failure = caught(turns).err();
+        let now = self.clock.now();
+        if now.since(begun) > SLOW_TURN {
+            self.workers.not_before = Some(now + AFTER_SLOW_TURN);
+        }
+        self.is_at_rest() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
+    }
+
+    /// Goes on until neither applying nor writing is left to do.
+    fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
             // Applied entries are answered before the disk is waited for.
             if !completed.is_empty() {
@@ -191,6 +274,14 @@ impl StoreLoop {
 
     /// One turn and what can be done about it at once; gives back what was completed.
     fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
+        // A follower writes and acknowledges first, because a commit waits for that and nobody waits for its applying.
+        let was_put_off = !self.applies.is_empty();
+        let may_wait = !self.decide(events) && !was_put_off && !self.writes.is_empty();
+        if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
+    }
+
+    /// One turn of the core, with the effects that never wait. Returns whether a leader has entries to apply.
+    fn decide(&mut self, events: Vec<Event>) -> bool {
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);
         for (store, messages) in effects.sends {
@@ -201,12 +292,11 @@ impl StoreLoop {
             self.upkeep.start();
         }
         effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
-        // A follower writes and acknowledges first, because a commit waits for that and nobody waits for its applying.
-        let may_wait = self.applies.is_empty() && !effects.leader_applies && !self.writes.is_empty();
         self.applies.extend(effects.apply);
-        if may_wait || self.applies.is_empty() {
-            return Ok(Vec::new());
-        }
+        effects.leader_applies
+    }
+
+    fn apply(&mut self) -> Result<Vec<Event>, String> {
         let begun = self.clock.now();
         let applied =
             self.applier.run(std::mem::take(&mut self.applies)).map_err(|e| format!("applying failed: {e}"))?;

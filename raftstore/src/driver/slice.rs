@@ -13,7 +13,7 @@ const SLICE_NS: u64 = 100_000;
 /// older kernel refuses or ignores it: then nothing changes.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-pub fn shorten_slices() {
+pub(super) fn shorten_slices() {
     use tracing::debug;
 
     /// `struct sched_attr` of the kernel, its first version.
@@ -49,4 +49,4 @@ pub fn shorten_slices() {
 
 /// Other systems have no such call.
 #[cfg(not(target_os = "linux"))]
-pub fn shorten_slices() {}
+pub(super) fn shorten_slices() {}

@@ -104,6 +104,8 @@ fn start(directories: &[tempfile::TempDir], regions: &[Region]) -> Cluster {
 
 impl Cluster {
     fn open(&self, store: StoreId, directory: &Path, regions: &[Region]) -> (RunningStore, StoreHandle) {
+        // The test's own thread then takes turns of parked stores, as a session does.
+        raftstore::driver::become_worker();
         let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
         let engine = Arc::new(RocksEngine::open(&directory.join("state"), options).unwrap());
         let log = Arc::new(FileLog::open(&directory.join("log")).unwrap());

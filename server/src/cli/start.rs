@@ -41,8 +41,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(sql::THREAD_STACK_BYTES)
-        // Between them and the store loop a commit changes threads several times.
-        .on_thread_start(raftstore::driver::shorten_slices)
+        .on_thread_start(raftstore::driver::become_worker)
         .build()
 }
 
