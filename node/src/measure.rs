@@ -97,47 +97,36 @@ fn measure(store: &StoreHandle, engine: &dyn Engine, region: &Region) -> Result<
 }
 
 /// Hands versions of the range to `next` in key order (their user key, their bytes) while it wants more.
-fn walk(engine: &dyn Engine, range: &KeyRange, mut next: impl FnMut(&[u8], u64) -> bool) -> Result<(), EngineError> {
+/// Returns the first engine key that was not handed over.
+fn walk(
+    engine: &dyn Engine,
+    range: &KeyRange,
+    mut next: impl FnMut(&[u8], u64) -> bool,
+) -> Result<Option<Bytes>, EngineError> {
     let snapshot = engine.snapshot();
     let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-    let mut more = cursor.seek_to_first()?;
-    while more {
+    let (mut more, mut wanted) = (cursor.seek_to_first()?, true);
+    while more && wanted {
         let key = kv::codec::split_versioned(cursor.key()).map_or(cursor.key(), |(user, _)| user);
-        let bytes = (cursor.key().len() + cursor.value().len()) as u64;
-        if !next(key, bytes) {
-            break;
-        }
+        wanted = next(key, (cursor.key().len() + cursor.value().len()) as u64);
         more = cursor.next()?;
     }
-    Ok(())
-}
-
-/// A page of a region's versions for a walk with pauses: user keys and bytes, from `from` on, and where to go on.
-pub struct Page {
-    /// (user key, bytes), in key order.
-    pub records: Vec<(Bytes, u64)>,
-    /// The first engine key that was not read; `None`: the end.
-    pub resume: Option<Bytes>,
+    Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))
 }
 
 /// Bytes of a page: some milliseconds of reading.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// Reads a page.
-pub fn page(engine: &dyn Engine, range: &KeyRange) -> Result<Page, EngineError> {
-    let snapshot = engine.snapshot();
-    let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-    let (mut records, mut read) = (Vec::new(), 0);
-    let mut more = cursor.seek_to_first()?;
-    while more {
-        if read >= PAGE_BYTES {
-            return Ok(Page { records, resume: Some(Bytes::copy_from_slice(cursor.key())) });
-        }
-        let key = kv::codec::split_versioned(cursor.key()).map_or(cursor.key(), |(user, _)| user);
-        let bytes = (cursor.key().len() + cursor.value().len()) as u64;
-        records.push((Bytes::copy_from_slice(key), bytes));
+/// Hands the first page of the range's versions to `next`. Returns the engine key at which the next page begins.
+pub fn page(
+    engine: &dyn Engine,
+    range: &KeyRange,
+    mut next: impl FnMut(&[u8], u64),
+) -> Result<Option<Bytes>, EngineError> {
+    let mut read = 0;
+    walk(engine, range, |key, bytes| {
+        next(key, bytes);
         read += bytes;
-        more = cursor.next()?;
-    }
-    Ok(Page { records, resume: None })
+        read < PAGE_BYTES
+    })
 }

@@ -1,6 +1,6 @@
 //! Where a region is cut. PURE.
 //!
-//! By size: a walk over its records hands every key with its bytes to a [`Cutter`], which cuts into parts of like size. A
+//! By size: a walk over its records hands every key with its bytes to an [`Outline`], which cuts into parts of like size. A
 //! border of a table or index is preferred when it is nearly as good:
 //!
 //! ```text
@@ -18,6 +18,8 @@ use proto::{KeyRange, keyspace};
 
 /// How far from where it should be a border may lie, in parts of a part.
 const BORDER_TOLERANCE: u64 = 4;
+/// A span of an outline ends at this part of the bytes so far.
+const SPAN_PART: u64 = 1024;
 /// Fewer samples than this say nothing.
 const SAMPLES_MIN: usize = 16;
 /// What part of the samples may be on the wrong side of the middle of either half of them.
@@ -34,9 +36,36 @@ pub struct Sample {
     pub last: Option<Bytes>,
 }
 
+/// Where a region's bytes lie. The outline grows with the logarithm of the bytes, and with the number of tables and indexes.
+#[derive(Debug, Default)]
+pub struct Outline {
+    /// The first key and the bytes of each span of records. A span lies within one index.
+    spans: Vec<(Bytes, u64)>,
+    total: u64,
+}
+
+impl Outline {
+    /// The next record in key order.
+    pub fn push(&mut self, key: &[u8], bytes: u64) {
+        let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
+        match self.spans.last_mut() {
+            Some((first, held)) if *held < self.total / SPAN_PART && index_of(first) == index_of(key) => *held += bytes,
+            _ => self.spans.push((Bytes::copy_from_slice(key), bytes)),
+        }
+        self.total += bytes;
+    }
+
+    /// Fewer than `parts` keys, in order, inside `range`.
+    pub fn cuts(&self, range: KeyRange, parts: usize) -> Vec<Bytes> {
+        let mut cutter = Cutter::new(range, self.total, parts);
+        self.spans.iter().all(|(key, bytes)| cutter.push(key, *bytes));
+        cutter.finish()
+    }
+}
+
 /// Cuts a region into parts of like size.
 #[derive(Debug)]
-pub struct Cutter {
+struct Cutter {
     range: KeyRange,
     /// Bytes of a part.
     part: u64,
@@ -53,7 +82,7 @@ pub struct Cutter {
 
 impl Cutter {
     /// For a region of about `total` bytes into `parts` parts.
-    pub fn new(range: KeyRange, total: u64, parts: usize) -> Self {
+    fn new(range: KeyRange, total: u64, parts: usize) -> Self {
         let part = (total / parts.max(1) as u64).max(1);
         Cutter { range, part, most: parts.saturating_sub(1), seen: 0, cuts: vec![], border: None, at: None, last: None }
     }
@@ -63,7 +92,7 @@ impl Cutter {
     }
 
     /// The next record in key order. False: no more are needed.
-    pub fn push(&mut self, key: &[u8], bytes: u64) -> bool {
+    fn push(&mut self, key: &[u8], bytes: u64) -> bool {
         if self.cuts.len() >= self.most {
             return false;
         }
@@ -89,7 +118,7 @@ impl Cutter {
     }
 
     /// All cuts, in order, inside the region.
-    pub fn finish(mut self) -> Vec<Bytes> {
+    fn finish(mut self) -> Vec<Bytes> {
         if self.cuts.len() < self.most {
             self.cut();
         }
@@ -173,9 +202,17 @@ mod tests {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
     fn cuts(rows: &[(u32, u32)], parts: usize) -> Vec<Bytes> {
-        let mut cutter = Cutter::new(range(), rows.len() as u64 * 10, parts);
-        rows.iter().all(|(table, row)| cutter.push(&key(*table, *row), 10));
-        cutter.finish()
+        let mut outline = Outline::default();
+        rows.iter().for_each(|(table, row)| outline.push(&key(*table, *row), 10));
+        outline.cuts(range(), parts)
+    }
+
+    #[test]
+    fn a_large_region_is_cut_nearly_as_well() {
+        let rows = |first| Vec::from_iter((0..100_000).map(|row| (if row < first { 100 } else { 107 }, row)));
+        assert_eq!(cuts(&rows(45_001), 2), [keyspace::table_prefix(1, 107)]);
+        let cut = cuts(&rows(0), 2).remove(0);
+        assert!(key(107, 50_000) <= cut && cut < key(107, 50_100));
     }
 
     #[test]

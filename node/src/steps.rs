@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv::{Clock, Spawn};
 use parking_lot::Mutex;
 use proto::{
-    KeyRange, Peer, PeerId, Region, RegionId, StoreId,
+    Peer, PeerId, Region, RegionId, StoreId,
     wire::{
         NewRegionIds, PeerChangeStep, RegionStep, SplitBy, SplitStep, StepFailure, TransferLeaderStep,
         peer_change_step, region_step::Kind,
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use crate::{
     load::LoadMeter,
     measure,
-    split_keys::{self, Cutter},
+    split_keys::{self, Outline},
 };
 
 /// Failures that wait for a heartbeat. What is lost beyond, PD learns from its own deadline.
@@ -169,32 +169,12 @@ impl Steps {
 
     /// Walks over the region, with pauses.
     async fn keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, Failed> {
-        let failed = |e: raftstore::engine::EngineError| refused(e.to_string());
-        let mut total = 0;
-        self.walk(region.range.clone(), |_, bytes| {
-            total += bytes;
-            true
-        })
-        .await
-        .map_err(failed)?;
-        let mut cutter = Cutter::new(region.range.clone(), total, cuts + 1);
-        self.walk(region.range.clone(), |key, bytes| cutter.push(key, bytes)).await.map_err(failed)?;
-        Ok(cutter.finish())
-    }
-
-    async fn walk(
-        &self,
-        mut range: KeyRange,
-        mut next: impl FnMut(&[u8], u64) -> bool + Send,
-    ) -> Result<(), raftstore::engine::EngineError> {
+        let (mut outline, mut rest) = (Outline::default(), region.range.clone());
         loop {
-            let page = measure::page(&*self.engine, &range)?;
-            if !page.records.iter().all(|(key, bytes)| next(key, *bytes)) {
-                return Ok(());
-            }
-            match page.resume {
-                Some(key) => range.start = key,
-                None => return Ok(()),
+            let page = measure::page(&*self.engine, &rest, |key, bytes| outline.push(key, bytes));
+            match page.map_err(|error| refused(error.to_string()))? {
+                Some(key) => rest.start = key,
+                None => return Ok(outline.cuts(region.range.clone(), cuts + 1)),
             }
             self.clock.sleep(PAGE_PAUSE).await;
         }
