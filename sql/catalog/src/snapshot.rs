@@ -50,6 +50,8 @@ pub struct Searched {
     pub temporary: Arc<str>,
     /// How many schemas of the path come before the temporary schema: 0 unless the path names `pg_temp`.
     pub temporary_at: usize,
+    /// How many schemas of the path come before `pg_catalog`: 0 unless the path names that.
+    pub builtins_at: usize,
     /// The user.
     pub actor: Actor,
 }
@@ -61,6 +63,7 @@ impl Default for Searched {
             path: Arc::new([PUBLIC_SCHEMA.to_owned()]),
             temporary: "".into(),
             temporary_at: 0,
+            builtins_at: 0,
             actor: Actor::default(),
         }
     }
@@ -69,7 +72,7 @@ impl Default for Searched {
 impl Searched {
     /// No schema: every name has to be said in full.
     pub fn nowhere(&self) -> Self {
-        Searched { path: Arc::new([]), temporary: "".into(), temporary_at: 0, ..*self }
+        Searched { path: Arc::new([]), temporary: "".into(), temporary_at: 0, builtins_at: 0, ..*self }
     }
     /// The schema that a statement means by `pg_temp`, or any other.
     fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
@@ -80,6 +83,14 @@ impl Searched {
         let temporary = Some(&*self.temporary).filter(|schema| !schema.is_empty());
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
+    }
+    /// Some of these schemas, with `pg_catalog` in its place unless that is the first.
+    pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
+        let before = &self.path[..self.builtins_at];
+        if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
+            schemas.insert(last + 1, crate::system::PG_CATALOG.to_owned());
+        }
+        schemas
     }
 }
 
@@ -375,6 +386,13 @@ impl CatalogSnapshot {
         };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
+    }
+    /// Whether a schema before `pg_catalog` has an operator, or one of `functions`. Those may hide a built-in one.
+    pub fn hides_builtins(&self, functions: &[&str]) -> bool {
+        self.searched.path[..self.searched.builtins_at].iter().any(|schema| {
+            functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
+                || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema)
+        })
     }
     /// The object of a kind and name.
     pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {

@@ -13,7 +13,7 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn user_name(&self) -> String;
     /// `session_user`.
     fn session_user_name(&self) -> String;
-    /// The schemas of the search path that the user may use, without `pg_catalog`.
+    /// The schemas of the search path that the user may use, with `pg_catalog` only where that is not the first.
     fn schemas(&self) -> Vec<String>;
     /// The names of all roles.
     fn role_names(&self) -> RoleNames;

@@ -37,7 +37,7 @@ pub struct Facts {
     pub database: String,
     /// What [`crate::types::learn`] knows it by.
     pub database_id: u32,
-    /// The schemas of `search_path` that exist, `pg_catalog` left out.
+    /// The schemas of `search_path` that exist, with `pg_catalog` only where that is not the first.
     pub schemas: Vec<String>,
     /// When the transaction began, in microseconds since 2000-01-01 UTC.
     pub transaction_start: i64,

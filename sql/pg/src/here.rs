@@ -401,11 +401,12 @@ impl rupg_func::Session for Here<'_> {
 impl rupg_analyze::Env for Here<'_> {
     fn search_path(&self) -> Vec<u32> {
         let schemas = rupg_func::Session::schemas(self);
-        let schemas = schemas.iter().filter_map(|name| self.namespace_of(name));
-        match self.names {
-            Known::Shared(_) => [own::NAMESPACE, PG_CATALOG].into_iter().chain(schemas).collect(),
-            _ => schemas.collect(),
+        let mut path = Vec::from_iter(schemas.iter().filter_map(|name| self.namespace_of(name)));
+        if let Known::Shared(_) = self.names {
+            let builtins = path.iter().position(|schema| *schema == PG_CATALOG).map_or(0..0, |at| at..at + 1);
+            path.splice(builtins, [own::NAMESPACE, PG_CATALOG]);
         }
+        path
     }
     fn namespace(&self, name: &str) -> Option<u32> {
         self.namespace_of(name)

@@ -176,6 +176,7 @@ impl Names {
     pub(crate) fn namespace(&mut self, schema: &str) -> Result<u32> {
         match self.catalog.schema_by_name(schema) {
             _ if schema == "public" => Ok(PUBLIC),
+            _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
             Some(known) => Ok(known.oid),
             None => self.catalog_mut().create_schema(schema, OWNER),
         }

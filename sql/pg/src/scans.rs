@@ -361,7 +361,7 @@ impl<'a> Walk<'a> {
             ExprKind::Bool(BoolOp::Or, parts) if parts.len() == 2 && self.is_gate(&parts[1]) => {
                 self.condition(&parts[0], counts)
             }
-            ExprKind::Func(call) if is_equality(&call.form) => {
+            ExprKind::Func(call) if is_equality(call) => {
                 if let [left, right] = &call.args[..] {
                     self.equal(left, right, counts);
                     self.equal(right, left, counts);
@@ -501,8 +501,11 @@ fn plain(expr: &Expr) -> &Expr {
     }
 }
 
-fn is_equality(form: &FuncForm) -> bool {
-    matches!(form, FuncForm::Operator(operator) if builtin::operator_by_oid(*operator).is_some_and(|row| row.name == "="))
+/// A user's operator may have the name `=` and any meaning.
+fn is_equality(call: &Func) -> bool {
+    let FuncForm::Operator(operator) = call.form else { return false };
+    builtin::operator_by_oid(operator).is_some_and(|row| row.name == "=")
+        && (crate::oids::object_of(operator).is_none() || is_equality_function(call.oid))
 }
 
 pub(crate) fn is_equality_function(function: u32) -> bool {

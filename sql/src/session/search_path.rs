@@ -6,6 +6,7 @@ use catalog::{
     CatalogSnapshot, acl,
     descriptor::TEMPORARY,
     snapshot::{Actor, Searched},
+    system::PG_CATALOG,
 };
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -63,16 +64,19 @@ impl Session {
         let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
         let actor = self.settings.actor();
         let user = catalog.roles().name_of(actor.user);
-        let (mut path, mut temporary_at) = (Vec::new(), 0);
+        let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
         for name in self.settings.path().iter().map(|name| if name == "$user" { &user } else { name }) {
             let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
             if name == "pg_temp" {
                 temporary_at = path.len();
+            } else if name == PG_CATALOG {
+                builtins_at.get_or_insert(path.len());
             } else if catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable) {
                 path.push(name.clone());
             }
         }
-        Searched { database: self.backend.database.id, path: path.into(), temporary, temporary_at, actor }
+        let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
+        Searched { database, path: path.into(), temporary, temporary_at, builtins_at, actor }
     }
 
     pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {

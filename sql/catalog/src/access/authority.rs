@@ -54,7 +54,7 @@ impl Authority for CatalogSnapshot {
     }
 
     fn schemas(&self) -> Vec<String> {
-        self.searched().schemas().map(str::to_owned).collect()
+        self.searched().with_builtins(self.searched().schemas().map(str::to_owned).collect())
     }
 
     fn role_names(&self) -> RoleNames {
