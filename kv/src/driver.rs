@@ -133,6 +133,8 @@ pub trait StoreScan: Send + Sync + 'static {
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
     /// Copies rows of `chunks`, which have one spec, into a new chunk. A slice names a chunk by its position, and rows of that chunk.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
+    /// The least and greatest values of a chunk for `spec`. A column may be left out.
+    fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Memory of a chunk, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
     /// For the wire.

@@ -57,6 +57,8 @@ pub enum Planted {
     ForgetNewestReads,
     /// Store: newer versions are not laid over a column block.
     StaleBlock,
+    /// Store: a column block's statistics also rule out the newer versions of its keys.
+    SkipNewerRows,
     /// Store: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
 }

@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Linux gives such a thread a tenth of the time of an ordinary one, while both want a core.
-const NICENESS: i32 = 10;
+/// Linux gives such a thread a thirtieth of the time of an ordinary one, while both want a core.
+const NICENESS: i32 = 15;
 
 /// One runtime for the process, with a thread for each core.
 pub fn runtime() -> std::io::Result<Handle> {

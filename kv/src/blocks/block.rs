@@ -3,10 +3,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use proto::{KeyRange, Timestamp, wire::LockRecord};
+use proto::{
+    KeyRange, Timestamp,
+    wire::{Interval, LockRecord},
+};
 use raftstore::engine::Snapshot;
 
-use super::BlockLimits;
+use super::{BlockLimits, keys::Keys};
 use crate::{
     ScanChunk, StoreScan,
     mvcc::{Fault, Reader, Seen},
@@ -28,6 +31,7 @@ pub struct Block {
     pub bytes: usize,
     keys: Keys,
     columns: ScanChunk,
+    statistics: Vec<Interval>,
 }
 
 /// What a read of blocks works with.
@@ -43,46 +47,10 @@ pub struct Read<'a> {
 /// Changed keys in key order, with their values; `None` for a key without a row.
 pub struct Layer(Vec<(Bytes, Option<Bytes>)>);
 
-/// Sorted keys, without the prefix that all keys of their range share.
-struct Keys {
-    shared: usize,
-    suffixes: Vec<u8>,
-    ends: Vec<u32>,
-}
-
 /// Consecutive rows of a block with a layer over it.
 enum Piece<'a> {
     Kept(Range<usize>),
     Newer(&'a [u8], &'a [u8]),
-}
-
-impl Keys {
-    fn new(shared: usize) -> Keys {
-        Keys { shared, suffixes: Vec::new(), ends: Vec::new() }
-    }
-    fn push_suffix(&mut self, suffix: &[u8]) {
-        self.suffixes.extend_from_slice(suffix);
-        self.ends.push(self.suffixes.len() as u32);
-    }
-    fn push(&mut self, key: &[u8]) {
-        self.push_suffix(&key[self.shared..]);
-    }
-    fn suffix(&self, at: usize) -> &[u8] {
-        &self.suffixes[at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[at] as usize]
-    }
-    /// The row of a key of the range; an empty range at the key's place when there is none.
-    fn find(&self, key: &[u8]) -> Range<usize> {
-        let (mut low, mut high) = (0, self.ends.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.suffix(middle).cmp(&key[self.shared..]) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Equal => return middle..middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-            }
-        }
-        low..low
-    }
 }
 
 impl Layer {
@@ -119,37 +87,58 @@ impl Block {
             sink.push(key, value).map_err(Fault::Pushdown)?;
             keys.push(key);
             bytes += key.len() + value.len();
-            Ok(keys.ends.len() < limits.rows && bytes < ROW_BYTES)
+            Ok(keys.len() < limits.rows && bytes < ROW_BYTES)
         })?;
         let Some(walked) = walked else { return Ok(None) };
         let columns = sink.finish().map_err(Fault::Pushdown)?;
-        Ok(Some((Block::new(read, walked.range, walked.newest_ts, spec, keys, columns), walked.changed)))
+        Ok(Some((Block::new(read, walked.range, walked.newest_ts, spec, keys, columns)?, walked.changed)))
     }
 
-    fn new(read: &Read<'_>, range: KeyRange, ts: Timestamp, spec: Bytes, mut keys: Keys, columns: ScanChunk) -> Block {
-        keys.suffixes.shrink_to_fit();
-        keys.ends.shrink_to_fit();
+    fn new(
+        read: &Read<'_>,
+        range: KeyRange,
+        ts: Timestamp,
+        spec: Bytes,
+        keys: Keys,
+        columns: ScanChunk,
+    ) -> Result<Block, Fault> {
         // The request's bytes may be views of a large buffer.
         let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
-        let bytes = read.scan.bytes(&columns) + keys.suffixes.len() + size_of_val(&keys.ends[..]) + spec.len();
-        Block { range, ts, spec, bytes, keys, columns }
+        let keys = keys.packed(shared_len(&range.start, &range.end));
+        let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
+        let statistics = read.scan.statistics(&columns, &spec).map_err(Fault::Pushdown)?;
+        Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
     }
 
     /// The block is neither too small to pay, nor has it grown too large by folding.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
-        let rows = self.keys.ends.len();
+        let rows = self.keys.len();
         (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
     }
 
     /// The rows of `part` as `spec` wants them, and their number. `layer` has all changed keys of `part`.
+    ///
+    /// When the block's statistics rule out an interval of `wanted`, only the layer's rows come.
     pub fn page(
         &self,
         read: &Read<'_>,
         part: &KeyRange,
-        spec: &Bytes,
+        (spec, wanted): (&Bytes, &[Interval]),
         layer: &Layer,
     ) -> Result<(ScanChunk, u64), Fault> {
-        self.assemble(read.scan, spec, &self.pieces(part, layer)).map_err(Fault::Pushdown)
+        let mut pieces = self.pieces(part, layer);
+        if self.rules_out(wanted) {
+            pieces.retain(|piece| matches!(piece, Piece::Newer(..)));
+        }
+        self.assemble(read.scan, spec, &pieces).map_err(Fault::Pushdown)
+    }
+
+    /// Whether no row of the block lies in all of `wanted`, by the statistics.
+    pub fn rules_out(&self, wanted: &[Interval]) -> bool {
+        wanted.iter().any(|wanted| {
+            let held = self.statistics.iter().find(|held| held.column == wanted.column);
+            held.is_some_and(|held| held.greatest < wanted.least || wanted.greatest < held.least)
+        })
     }
 
     /// The block at the read's timestamp, and the keys that stay changed. `layer` has all changed keys.
@@ -162,7 +151,7 @@ impl Block {
                 changed.push(key.clone());
             }
         }
-        let (pieces, mut keys) = (self.pieces(&self.range, layer), Keys::new(self.keys.shared));
+        let (pieces, mut keys) = (self.pieces(&self.range, layer), Keys::new(self.keys.shared()));
         for piece in &pieces {
             match piece {
                 Piece::Kept(rows) => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
@@ -170,11 +159,11 @@ impl Block {
             }
         }
         let (columns, _) = self.assemble(read.scan, &self.spec, &pieces).map_err(Fault::Pushdown)?;
-        Ok((Block::new(read, self.range.clone(), read.ts, self.spec.clone(), keys, columns), changed))
+        Ok((Block::new(read, self.range.clone(), read.ts, self.spec.clone(), keys, columns)?, changed))
     }
 
     fn pieces<'a>(&self, part: &KeyRange, layer: &'a Layer) -> Vec<Piece<'a>> {
-        let end = if part.end == self.range.end { self.keys.ends.len() } else { self.keys.find(&part.end).start };
+        let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
         let (mut pieces, mut next) = (Vec::new(), self.keys.find(&part.start).start);
         for (key, value) in &layer.0 {
             let replaced = self.keys.find(key);
@@ -188,8 +177,8 @@ impl Block {
 
     fn assemble(&self, scan: &dyn StoreScan, spec: &Bytes, pieces: &[Piece<'_>]) -> Result<(ScanChunk, u64), String> {
         let kept = scan.project(&self.columns, &self.spec, spec)?;
-        if matches!(pieces, [Piece::Kept(rows)] if rows.len() == self.keys.ends.len()) {
-            return Ok((kept, self.keys.ends.len() as u64));
+        if matches!(pieces, [Piece::Kept(rows)] if rows.len() == self.keys.len()) {
+            return Ok((kept, self.keys.len() as u64));
         }
         let (mut sink, mut newer, mut slices) = (scan.start(spec)?, 0, Vec::with_capacity(pieces.len()));
         for piece in pieces {

@@ -1,4 +1,4 @@
-//! Column blocks: what pushed-down scans have decoded, kept in the leader's memory for the next scan. PURE.
+//! Column blocks: what pushed-down scans have decoded, kept in a store's memory for the next scan. PURE.
 //!
 //! ```text
 //!   block     keys  a b c d e     columns (opaque to kv)     the rows of a key range at the block's timestamp
@@ -15,10 +15,13 @@
 //! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
-//! Follower reads, reverse scans and scans with a limit use the row store alone.
+//! A block has the least and greatest value of its columns. A scan skips the rows of a block that can't match, but never the changed keys.
+//!
+//! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row store alone.
 
 mod block;
 mod cache;
+mod keys;
 
 pub use block::{Block, Layer, Read};
 pub use cache::{BlockCache, Found};

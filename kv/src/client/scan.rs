@@ -35,6 +35,8 @@ pub struct ScanOptions {
     pub keys_only: bool,
     /// Rows go through the store-side half of the scan, which reads this; pages then bring a chunk, not rows.
     pub pushdown: Option<Bytes>,
+    /// With a push-down: the caller drops rows with a value outside of any of these, so pages may lack such rows.
+    pub wanted: Vec<proto::wire::Interval>,
     /// Bytes of a page, roughly; 0: the store's own measure.
     pub page_bytes: u64,
 }
@@ -149,6 +151,7 @@ impl Scan {
             reverse: self.options.reverse,
             keys_only: self.options.keys_only,
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
+            wanted: self.options.wanted.clone(),
             own: self.spills.own(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,

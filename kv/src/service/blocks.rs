@@ -9,7 +9,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     Call,
-    read::{page_reply, seen},
+    read::{page_reply, scan_refused, seen},
 };
 use crate::{
     Reply,
@@ -38,8 +38,24 @@ impl Call<'_> {
             .then(|| Watch { cache, id: cache.lock().watch(range) })
     }
 
-    /// The first page of `range`, from a block. `None`: the row store has to answer.
-    pub(super) fn block_page(
+    /// The first page of `range`: from a block where `watch` allows that, otherwise from the row store.
+    pub(super) fn page_through_blocks(
+        &self,
+        watch: Option<Watch<'_>>,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+    ) -> Reply {
+        match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
+            Ok(Some(page)) => page,
+            // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
+            Ok(None) | Err(Fault::Pushdown(_)) => self.page(snapshot, range, request),
+            Err(fault) => scan_refused(fault.into()),
+        }
+    }
+
+    /// `None`: the row store has to answer.
+    fn block_page(
         &self,
         watch: &Watch<'_>,
         snapshot: &RegionSnapshot,
@@ -67,6 +83,9 @@ impl Call<'_> {
                         Block::build(&read, &own, wider, limits)?.map(offer)
                     }
                     None if self.inner.plant.has(Planted::StaleBlock) => Some((block, Vec::new())),
+                    None if self.inner.plant.has(Planted::SkipNewerRows) && block.rules_out(&request.wanted) => {
+                        Some((block, Vec::new()))
+                    }
                     None => Some((block, changed)),
                 }
             }
@@ -83,7 +102,7 @@ impl Call<'_> {
             }
             Err(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
         };
-        let (chunk, rows) = block.page(&read, &part, &request.pushdown, &layer)?;
+        let (chunk, rows) = block.page(&read, &part, (&request.pushdown, &request.wanted), &layer)?;
         if part == block.range && changed.len() > limits.fold_above() {
             offer(block.fold(&read, &layer)?);
         }

@@ -113,6 +113,7 @@ impl Call<'_> {
         request: &ScanRequest,
     ) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
+        let watch = self.watch(range, request);
         let Some(snapshot) = self.past_snapshot(read_ts) else { return self.for_the_leader() };
         if !snapshot.region.range.covers(range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -120,7 +121,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(Some(scan_refused(refused)));
         }
-        let page = self.page(&snapshot, range, request);
+        let page = self.page_through_blocks(watch, &snapshot, range, request);
         let locked = |error: &KeyError| matches!(error.kind, Some(key_error::Kind::Locked(_)));
         match &page.response.body {
             Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(locked) => self.for_the_leader_to_clear(),

@@ -133,12 +133,7 @@ impl Call<'_> {
         if request.pushdown.is_empty() && !request.reverse && request.changed_after == 0 {
             return Ok(self.page_through_cache(&snapshot, &range, &request));
         }
-        let page = match watch.map_or(Ok(None), |watch| self.block_page(&watch, &snapshot, &range, &request)) {
-            Ok(Some(page)) => page,
-            // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
-            Ok(None) | Err(Fault::Pushdown(_)) => self.page(&snapshot, &range, &request),
-            Err(fault) => scan_refused(fault.into()),
-        };
+        let page = self.page_through_blocks(watch, &snapshot, &range, &request);
         Ok(Reply { chunk: page.chunk.filter(|_| !only_builds), ..page })
     }
 

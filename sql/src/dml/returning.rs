@@ -102,14 +102,18 @@ impl Projection {
         self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
     }
 
-    /// The same as [`Projection::eval`] for a row that is not needed afterwards. Columns in the table's order are moved, not copied.
-    pub fn consume(&self, row: &mut [Datum], env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
+    /// The positions of the list's columns, when the list has nothing but columns, in the table's order.
+    pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
         let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
-        let columns = || self.scalars.iter().map(column);
-        if !columns().all(|at| at.is_some()) || !columns().is_sorted_by(|one, next| one < next) {
-            return self.eval(&Env { row, ..*env }, out);
-        }
-        out.extend(columns().flatten().map(|at| std::mem::take(&mut row[at])));
+        let columns = self.scalars.iter().map(column);
+        (columns.clone().all(|at| at.is_some()) && columns.clone().is_sorted_by(|one, next| one < next))
+            .then(|| columns.flatten())
+    }
+
+    /// The same as [`Projection::eval`] for a row that is not needed afterwards. Plain columns are moved, not copied.
+    pub fn consume(&self, row: &mut [Datum], env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
+        let Some(columns) = self.plain_columns() else { return self.eval(&Env { row, ..*env }, out) };
+        out.extend(columns.map(|at| std::mem::take(&mut row[at])));
         Ok(())
     }
 

@@ -37,6 +37,7 @@ type Result<T> = std::result::Result<T, Refusal>;
 pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, declared: &[PgType]) -> Result<Compiled> {
     let params = ParamTypes::new(declared);
     match statement {
+        _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(Refusal::Unknown),
         Statement::Query(query) => read(query, catalog, params),
         Statement::Insert(insert) => insert_values(insert, catalog, params),
         Statement::Update(update) => update_rows(update, catalog, params),

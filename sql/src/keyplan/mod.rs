@@ -16,6 +16,7 @@ pub mod by_index;
 pub mod compile;
 pub mod run;
 pub mod short;
+pub mod stored;
 
 use catalog::{Sequence, system::oids};
 

@@ -14,6 +14,7 @@ use super::{
     Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
     access::KeyValue,
     by_index::{self, IndexRead, key_range},
+    stored::StoredRows,
 };
 use crate::{
     codec::{KeyForm, TableCodec, row::Stored},
@@ -21,6 +22,7 @@ use crate::{
     dml::{Pair, Projection, Target, target::Change},
     query::scan::bounds::{Fitted, Spans},
     scalar::{Env, Scalar},
+    session::{RowBatch, RowShape},
     statement::row_lock::RowLockClause,
     work::Work,
 };
@@ -233,13 +235,17 @@ pub struct RangeScan {
 
 impl RangeScan {
     /// The next rows; `None` at the end.
-    pub async fn next(&mut self) -> SqlResult<Option<Rows>> {
+    pub async fn next(&mut self, shape: Arc<RowShape>) -> SqlResult<Option<RowBatch>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
         let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
+        if let Some(columns) = plan.projection.plain_columns().filter(|_| plan.selection.filter.is_none()) {
+            let rows = StoredRows::new(Arc::clone(&self.plan), columns.collect(), page.rows);
+            return Ok(Some(RowBatch::from_stored(shape, rows)));
+        }
         let mut rows = Rows::default();
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
-        Ok(Some(rows))
+        Ok(Some(RowBatch::from_datums(shape, rows.count, rows.datums)))
     }
 }
 

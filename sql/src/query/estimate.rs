@@ -35,7 +35,7 @@ const MANY_ROWS: f64 = 100_000.0;
 /// Whether a node is a scan that reads many rows, by the table's statistics.
 pub fn scans_much(node: &LogicalPlan) -> bool {
     let LogicalPlan::TableScan(scan) = node else { return false };
-    let bounds = Vec::from_iter(&scan.filters);
+    let bounds = super::scan::key_filters(scan);
     scan.fetch.is_none() && Estimate::of_scan(scan, &bounds).is_some_and(|estimate| estimate.rows >= MANY_ROWS)
 }
 

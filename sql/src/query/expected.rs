@@ -5,15 +5,11 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use datafusion::{
-    datasource::source_as_provider,
-    logical_expr::{Expr, LogicalPlan},
-    physical_plan::ExecutionPlan,
-};
+use datafusion::{datasource::source_as_provider, logical_expr::LogicalPlan, physical_plan::ExecutionPlan};
 
 use super::{
     estimate::Estimate,
-    scan::{RegionTable, exec::RegionScan},
+    scan::{RegionTable, exec::RegionScan, key_filters},
 };
 
 /// The kinds of nodes that have estimates of their own. A physical node has its kind in its name.
@@ -42,7 +38,7 @@ impl Estimates {
                 let provider = source_as_provider(&scan.source).ok();
                 let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
                 below.extend(table.map(|table| table.descriptor().id));
-                self.put("Range", &below, Estimate::of_scan(scan, &Vec::<&Expr>::from_iter(&scan.filters)));
+                self.put("Range", &below, Estimate::of_scan(scan, &key_filters(scan)));
                 "Scan"
             }
             LogicalPlan::Filter(_) => "Filter",

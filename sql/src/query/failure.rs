@@ -42,6 +42,17 @@ pub fn from_datafusion(error: DataFusionError) -> SqlError {
     }
 }
 
+/// 0A000 for a value that the decimals of a plan over columns can't hold. PostgreSQL has no such limit.
+pub fn too_wide() -> SqlError {
+    SqlError::unsupported("a numeric of so many digits, over columns,")
+        .with_detail("Columns hold results of 38 digits, and sum values of 28 digits.")
+        .with_hint("Write an operand as x::text::numeric.")
+}
+
+fn is_too_wide(error: &ArrowError) -> bool {
+    matches!(error, ArrowError::InvalidArgumentError(message) if message.contains("to store in a Decimal128"))
+}
+
 fn out_of_memory(what: String) -> SqlError {
     SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
         .with_detail(what)
@@ -49,7 +60,7 @@ fn out_of_memory(what: String) -> SqlError {
 }
 
 /// Of the files that sorts and aggregates write when memory is not enough: their limit is reached, or the disk's end.
-fn from_disk(error: &dyn std::error::Error) -> SqlError {
+pub fn from_disk(error: &dyn std::error::Error) -> SqlError {
     SqlError::new(SqlState::DISK_FULL, "a temporary file of the query could not be written")
         .with_detail(error.to_string())
         .with_hint("The query sorts or groups more than the disk may hold; read less at a time.")
@@ -74,6 +85,7 @@ fn from_shared(shared: &DataFusionError) -> SqlError {
                 inner.downcast_ref::<SqlError>().cloned().unwrap_or_else(|| SqlError::internal(inner.to_string()))
             }
             ArrowError::IoError(_, error) => from_disk(error),
+            wide if is_too_wide(wide) => too_wide(),
             other => SqlError::internal(other.to_string()),
         },
         DataFusionError::Execution(message) => from_execution_message(message.clone()),
@@ -86,6 +98,7 @@ fn from_shared(shared: &DataFusionError) -> SqlError {
 fn from_arrow(error: ArrowError) -> SqlError {
     match error {
         ArrowError::IoError(_, error) => from_disk(&error),
+        wide if is_too_wide(&wide) => too_wide(),
         ArrowError::DivideByZero => SqlError::division_by_zero(),
         ArrowError::ArithmeticOverflow(_) => SqlError::out_of_range("value"),
         ArrowError::ExternalError(inner) => from_datafusion(DataFusionError::External(inner)),

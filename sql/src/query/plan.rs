@@ -7,13 +7,16 @@ use std::{
 };
 
 use arrow::record_batch::RecordBatch;
-use catalog::error::SqlResult;
+use catalog::error::{SqlResult, SqlState};
 use datafusion::{
     common::tree_node::{Transformed, TreeNode},
     execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStream},
 };
-use futures::{Stream, StreamExt};
+use futures::{
+    Stream, StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use tokio::runtime::Handle;
 
 use super::failure::from_datafusion;
@@ -24,12 +27,14 @@ pub fn reset(plan: Arc<dyn ExecutionPlan>) -> datafusion::common::Result<Arc<dyn
 }
 
 /// The rows of a run: a stream of batches. Dropping it ends the run.
-pub struct Rows(SendableRecordBatchStream);
+pub struct Rows(BoxStream<'static, SqlResult<RecordBatch>>);
 
 impl Rows {
     /// Starts a plan. With a `runtime` all its operators run there, one batch ahead of the reader.
     pub fn start(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, runtime: Option<&Handle>) -> SqlResult<Self> {
-        let Some(runtime) = runtime else { return execute_stream(plan, context).map(Rows).map_err(from_datafusion) };
+        let Some(runtime) = runtime else {
+            return execute_stream(plan, context).map(Rows::new).map_err(from_datafusion);
+        };
         let mut builder = RecordBatchReceiverStream::builder(plan.schema(), 1);
         let sender = builder.tx();
         let run = async move {
@@ -40,7 +45,20 @@ impl Rows {
             Ok(())
         };
         builder.spawn_on(run, runtime);
-        Ok(Rows(builder.build()))
+        Ok(Rows::new(builder.build()))
+    }
+
+    fn new(batches: SendableRecordBatchStream) -> Self {
+        Rows(batches.map_err(from_datafusion).boxed())
+    }
+
+    /// Waits for the first batch. A 0A000 comes now, while the row engine can still take the statement. Other errors stay in the stream.
+    pub async fn primed(mut self) -> SqlResult<Self> {
+        match self.next().await {
+            Some(Err(error)) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => Err(error),
+            Some(first) => Ok(Rows(stream::iter([first]).chain(self.0).boxed())),
+            None => Ok(Rows(stream::empty().boxed())),
+        }
     }
 
     /// The next rows; `None` at the end.
@@ -53,6 +71,6 @@ impl Stream for Rows {
     type Item = SqlResult<RecordBatch>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context).map(|batch| batch.map(|batch| batch.map_err(from_datafusion)))
+        self.0.poll_next_unpin(context)
     }
 }

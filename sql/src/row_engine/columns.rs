@@ -131,14 +131,16 @@ async fn attempt(
     }
     let Some(change) = &part.change else {
         let bound = binder::query(&context, &tree)?;
-        return match bound.locks {
-            Some(_) => Ok(Given::Batches(select_for::run(&bound, work).await?.0, bound.forms)),
-            // A transaction that holds rows keeps its priority: others may wait for it.
-            None if has_company && work.reader.main().write_count() == 0 => {
-                Ok(Given::Stream(bound.start_in_company(work.reader.clone()).await?, bound.forms))
-            }
-            None => Ok(Given::Stream(bound.start(work.reader.clone()).await?, bound.forms)),
+        if bound.locks.is_some() {
+            return Ok(Given::Batches(select_for::run(&bound, work).await?.0, bound.forms));
+        }
+        // A transaction that holds rows keeps its priority: others may wait for it.
+        let rows = match has_company && work.reader.main().write_count() == 0 {
+            true => bound.start_in_company(work.reader.clone()).await?,
+            false => bound.start(work.reader.clone()).await?,
         };
+        let may_run_again = bound.aggregates() && !plan.volatile && !plan.calls;
+        return Ok(Given::Stream(if may_run_again { rows.primed().await? } else { rows }, bound.forms));
     };
     // Later statements of a function, and checks of constraints, read at a snapshot that is older than a load.
     let session = (call.within.depth == 0 && work.links.is_none()).then_some(&mut *caller as &mut dyn Loads);

@@ -116,7 +116,7 @@ pub fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, backend: &B
         database: backend.database.name.clone(),
         database_id: backend.database.id,
         pid: backend.pid as i32,
-        schemas: plan.catalog.searched().schemas().map(str::to_owned).collect(),
+        schemas: pg::authority::Authority::schemas(&*plan.catalog),
         ..values::facts(settings, now_us)
     }
 }

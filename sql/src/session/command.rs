@@ -688,6 +688,7 @@ impl Session {
             schemas.push(schema.clone());
         }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        let schemas = pending.catalog.searched().with_builtins(schemas);
         let facts = pg::Facts { schemas, check_bodies, ..self.facts() };
         let sql = temporary.as_deref().unwrap_or(sql);
         let mut defined = object::define(&self.gateway, pending, sql, &facts).await;

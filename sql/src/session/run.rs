@@ -566,22 +566,21 @@ impl Session {
             Source::Cursor { .. } => self.advance_cursor(portal).await?,
             Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
             Source::Range(range) => {
-                let rows = guarded(self, range.next()).await?;
+                let rows = guarded(self, range.next(Arc::clone(&running.shape))).await?;
                 self.checked()?;
                 running.take(rows);
             }
             Source::Index(index) => {
                 let rows = guarded(self, index.next()).await?;
                 self.checked()?;
-                running.take(rows);
+                let shape = Arc::clone(&running.shape);
+                running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
             }
             Source::Query(query) => {
                 let batch = guarded(self, query.next_batch()).await?;
                 self.checked()?;
-                match batch {
-                    None => running.source = Source::Nothing,
-                    Some(batch) => running.ready.push_back(RowBatch::from_arrow(Arc::clone(&running.shape), batch)),
-                }
+                let shape = Arc::clone(&running.shape);
+                running.take(batch.map(|batch| RowBatch::from_arrow(shape, batch)));
             }
             Source::CopyOut(copy) => {
                 let step = self.next_copied(copy).await?;
@@ -614,14 +613,11 @@ impl Session {
 }
 
 impl Running {
-    /// More rows of a key plan, or the end of them.
-    fn take(&mut self, rows: Option<keyrun::Rows>) {
+    /// More rows of the source, or the end of them.
+    fn take(&mut self, rows: Option<RowBatch>) {
         match rows {
             None => self.source = Source::Nothing,
-            Some(rows) => {
-                let shape = Arc::clone(&self.shape);
-                self.ready.push_back(RowBatch::from_datums(shape, rows.count, rows.datums));
-            }
+            Some(rows) => self.ready.push_back(rows),
         }
     }
 }

@@ -12,7 +12,10 @@ use catalog::{
     types::{ColumnType, Datum, Format, FormatSettings, PgType, arrow::datum_at, binary, text},
 };
 
-use crate::copy::out::CopyMessages;
+use crate::{
+    copy::out::CopyMessages,
+    keyplan::stored::{StoredRows, Value},
+};
 
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +97,7 @@ enum RowData {
     /// Row after row.
     Datums(Vec<Datum>),
     Arrow(RecordBatch),
+    Stored(StoredRows),
 }
 
 /// Some rows of a result.
@@ -113,6 +117,9 @@ impl RowBatch {
     /// An Arrow batch.
     pub fn from_arrow(shape: Arc<RowShape>, batch: RecordBatch) -> Self {
         RowBatch { shape, rows: batch.num_rows(), data: RowData::Arrow(batch) }
+    }
+    pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
+        RowBatch { shape, rows: rows.count(), data: RowData::Stored(rows) }
     }
     /// How many rows.
     pub fn len(&self) -> usize {
@@ -138,6 +145,7 @@ impl RowBatch {
                 *batch = batch.slice(0, at);
                 RowData::Arrow(tail)
             }
+            RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
         };
         RowBatch { shape: Arc::clone(&self.shape), rows: rest, data }
     }
@@ -147,6 +155,7 @@ impl RowBatch {
         let data = match &self.data {
             RowData::Datums(datums) => RowData::Datums(datums[at * width..(at + count) * width].to_vec()),
             RowData::Arrow(batch) => RowData::Arrow(batch.slice(at, count)),
+            RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
         };
         RowBatch { shape: Arc::clone(&self.shape), rows: count, data }
     }
@@ -158,6 +167,7 @@ impl RowBatch {
                 let bytes = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or_default();
                 batch.columns().iter().map(bytes).sum()
             }
+            RowData::Stored(rows) => rows.bytes(),
         }
     }
     /// Value of a row (below [`RowBatch::len`]) and column.
@@ -165,6 +175,7 @@ impl RowBatch {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
             RowData::Arrow(batch) => datum_at(batch.column(column), row),
+            RowData::Stored(rows) => rows.datum(row, column),
         }
     }
     /// Appends a DataRow's body (column count, then length and bytes of every column) for a row below [`RowBatch::len`].
@@ -173,6 +184,7 @@ impl RowBatch {
         let width = self.shape.types.len();
         out.put_i16(width as i16);
         let mut scratch = String::new();
+        let stored = if let RowData::Stored(rows) = &self.data { rows.values(row)? } else { Vec::new() };
         for column in 0..width {
             let format = match formats {
                 [] => Format::Text,
@@ -184,28 +196,39 @@ impl RowBatch {
                     self.encode(&datums[row * width + column], column, format, &mut scratch, out);
                 }
                 RowData::Arrow(batch) => match batch.column(column).as_string_opt::<i32>() {
-                    Some(texts) if texts.is_valid(row) && self.is_unpadded(column) => put_cell(texts.value(row), out),
+                    Some(texts) if texts.is_valid(row) && self.put_text(texts.value(row).as_bytes(), column, out) => {}
                     _ => self.encode(&datum_at(batch.column(column), row)?, column, format, &mut scratch, out),
+                },
+                RowData::Stored(rows) => match &stored[column] {
+                    Value::Text(text) if self.put_text(text, column, out) => {}
+                    Value::Text(_) => self.encode(&rows.datum(row, column)?, column, format, &mut scratch, out),
+                    Value::Datum(datum) => self.encode(datum, column, format, &mut scratch, out),
                 },
             }
         }
         Ok(())
     }
-    /// A text of this column is sent as it is, in both formats.
-    fn is_unpadded(&self, column: usize) -> bool {
-        self.shape.types[column].pg_type != PgType::Bpchar
+    /// Appends a text, which is the same in both formats. `false`: it needs blanks, and its characters have to be counted.
+    #[inline]
+    fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
+        let column_type = self.shape.types[column];
+        let blanks = match column_type.pg_type {
+            PgType::Bpchar if !text.is_ascii() => return false,
+            PgType::Bpchar => (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.len()),
+            _ => 0,
+        };
+        out.extend_from_slice(&((text.len() + blanks) as i32).to_be_bytes());
+        out.extend_from_slice(text);
+        if blanks > 0 {
+            out.put_bytes(b' ', blanks);
+        }
+        true
     }
     fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
         let column_type = self.shape.types[column];
         match (datum, format) {
             (Datum::Null, _) => out.put_i32(-1),
-            (Datum::Text(text), _) if self.is_unpadded(column) => put_cell(text.as_bytes(), out),
-            (Datum::Text(text), _) if text.as_bytes().is_ascii() => {
-                let blanks = (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.as_bytes().len());
-                out.put_i32((text.as_bytes().len() + blanks) as i32);
-                out.extend_from_slice(text.as_bytes());
-                out.put_bytes(b' ', blanks);
-            }
+            (Datum::Text(text), _) if self.put_text(text.as_bytes(), column, out) => {}
             (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (_, Format::Text) => {

@@ -21,6 +21,7 @@ use std::{
 };
 
 use arrow::array::ArrayRef;
+use bytes::Bytes;
 use catalog::{
     ColumnDescriptor, LeasedCatalog, Table,
     error::SqlResult,
@@ -66,6 +67,11 @@ pub(crate) const BLOCKS_FROM_ROWS: u64 = 50_000;
 /// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
 const BLOCK_PAUSE: Duration = Duration::from_millis(30);
 
+/// Rows of a part of a parallel scan at least: two column blocks.
+const PART_ROWS: u64 = 32_768;
+/// Parts of a table at most. A scan of a quarter of the table still has one for each partition.
+const PARTS: u64 = 16;
+
 /// What is known of one table.
 #[derive(Debug)]
 pub struct TableStatistics {
@@ -73,13 +79,18 @@ pub struct TableStatistics {
     pub summary: Summary,
     /// Stored rows, each drawn with the same chance.
     pub sample: Run,
+    /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
+    pub borders: Arc<[Bytes]>,
     /// The columns of the sample that a planner has decoded, by their ids and types.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
 }
 
 impl TableStatistics {
     fn new(summary: Summary, sample: Run) -> Self {
-        TableStatistics { summary, sample, decoded: Mutex::default() }
+        let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
+        let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
+        let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
+        TableStatistics { summary, sample, borders, decoded: Mutex::default() }
     }
 }
 

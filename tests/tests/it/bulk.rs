@@ -46,6 +46,24 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unordered_loads_of_several_chunks_are_merged() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    // 14,000 keys of 1,000 bytes make two runs. The first row and the last one lie in different runs.
+    let made = "SELECT id * 7919 % 14000, lpad((id % 14000)::text, 1000, 'x') FROM generate_series";
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, s text UNIQUE)").await;
+    let twice = client.batch_execute(&format!("INSERT INTO t {made}(0, 14000) AS id")).await.unwrap_err();
+    assert_eq!(twice.as_db_error().and_then(|error| error.constraint()), Some("t_pkey"), "{twice:?}");
+    rows(&client, &format!("INSERT INTO t {made}(1, 14000) AS id")).await;
+    assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t").await, "14000|97993000");
+    rows(&client, "CREATE UNIQUE INDEX ON t (s DESC); ALTER TABLE t DROP CONSTRAINT t_s_key").await;
+    let by_index = "SELECT count(*) FROM generate_series(0, 13999, 97) AS n WHERE EXISTS (SELECT FROM t WHERE s = lpad(n::text, 1000, 'x'))";
+    assert_eq!(rows(&client, by_index).await, "145");
+    rows(&client, "DROP INDEX t_s_idx; UPDATE t SET s = lpad('0', 1000, 'x') WHERE id = 13999").await;
+    assert_eq!(refusal(&client, "CREATE UNIQUE INDEX ON t (s)").await, "23505");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_of_column_blocks_see_every_change() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
@@ -250,4 +268,31 @@ async fn sizes_and_the_progress_of_an_index_are_real() {
         pg_total_relation_size('t') = pg_database_size('postgres'), (SELECT count(*) FROM pg_stat_progress_create_index)";
     shows(&client, sizes, "2|t|t|t|0").await;
     assert_eq!(refusal(&client, "SELECT pg_database_size('none')").await, "3D000");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn statistics_skip_blocks_but_not_their_newer_rows() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "SET flaredb.compute_by = 'columns'").await;
+    let made = "g AS id, g::int8 * 2 AS n, date '2000-01-01' + g / 100 AS day, (g / 4.0)::numeric(12, 2) AS price";
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int8, day date, price numeric(12, 2))").await;
+    rows(&client, &format!("INSERT INTO t SELECT {made} FROM generate_series(1, 70000) g")).await;
+    rows(&client, "ANALYZE t").await;
+    rows(&client, "UPDATE t SET n = 7, day = '2000-01-01', price = 0.5 WHERE id = 60000").await;
+    for (condition, expected) in [
+        ("n <= 8", "5|60010"),
+        ("n IN (7, 2)", "2|60001"),
+        ("day < '2000-01-02'", "100|64950"),
+        ("price <= 0.50", "3|60003"),
+        ("n > 139998", "1|70000"),
+    ] {
+        let query = format!("SELECT count(*), sum(id) FROM t WHERE {condition}");
+        assert_eq!(rows(&client, &query).await, expected, "{condition}");
+        let plan = rows(&client, &format!("EXPLAIN ANALYZE {query}")).await;
+        let scan = plan.lines().find(|line| line.contains("Scan")).unwrap_or_default();
+        let read = scan.rsplit_once("rows=").and_then(|(_, rest)| rest.split([' ', ')']).next()?.parse::<u32>().ok());
+        assert!(read.is_some_and(|read| read < 20_000), "{plan}");
+    }
+    assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t").await, "70000|2450035000");
 }

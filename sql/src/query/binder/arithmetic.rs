@@ -22,7 +22,10 @@ use datafusion::{
     },
 };
 
-use crate::query::{failure::external, types};
+use crate::query::{
+    failure::{external, too_wide},
+    types,
+};
 
 /// Digits behind the point of a numeric quotient, unless an operand has more: PostgreSQL gives at least 16 significant ones.
 pub const DIVISION_SCALE: i8 = 16;
@@ -263,7 +266,7 @@ fn each_narrow(
 
 /// One operation on (mantissa, scale) pairs; the mantissa of the result at `scale`, rounded half away from zero.
 fn decimal_value(op: Operator, left: (i128, i8), right: (i128, i8), scale: i8) -> Result<i128, SqlError> {
-    let overflow = || SqlError::out_of_range("numeric");
+    let overflow = too_wide;
     let aligned = |(mantissa, from): (i128, i8), to: i8| {
         i256::from_i128(mantissa).checked_mul(power_of_ten(to - from)?).ok_or_else(overflow)
     };
@@ -287,7 +290,7 @@ fn decimal_value(op: Operator, left: (i128, i8), right: (i128, i8), scale: i8) -
 }
 
 fn power_of_ten(exponent: i8) -> Result<i256, SqlError> {
-    i256::from_i128(10).checked_pow(exponent.max(0) as u32).ok_or_else(|| SqlError::out_of_range("numeric"))
+    i256::from_i128(10).checked_pow(exponent.max(0) as u32).ok_or_else(too_wide)
 }
 
 fn divide_rounded(dividend: i256, divisor: i256) -> i256 {

@@ -156,6 +156,11 @@ impl Plan {
         Ok(Plan { logical, ordered, forms, joins, locks: None, clock, backend })
     }
 
+    /// Whether the plan has an aggregate, which reads its whole input before its first row.
+    pub fn aggregates(&self) -> bool {
+        self.logical.exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_)))).unwrap_or(false)
+    }
+
     /// Starts a run. 0A000 for what DataFusion has no operator for.
     pub async fn start(&self, reader: Reader) -> SqlResult<Rows> {
         self.start_on(reader, None).await

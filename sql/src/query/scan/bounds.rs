@@ -12,7 +12,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
-    array::{RecordBatch, RecordBatchOptions},
+    array::{ArrayRef, RecordBatch, RecordBatchOptions},
     datatypes::{DataType, Schema},
 };
 use bytes::{Bytes, BytesMut};
@@ -114,7 +114,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
 }
 
 /// `column = value`, `column IN (…)`, or an OR of these over one column: the values.
-fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
+pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
             if is_key_column(left, column) && is_constant(right) {
@@ -138,7 +138,7 @@ fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
 }
 
 /// `column < value` and the like: (is a lower bound, the bound).
-fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
+pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
     let (op, value) = if is_key_column(left, column) && is_constant(right) {
         (*op, right)
@@ -347,12 +347,15 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
 
 /// Computes an expression without columns.
 pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
+    mapping::datum_at(&one_value(expr)?, 0)
+}
+
+/// The same, as an array of one value.
+pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options)
         .map_err(|error| SqlError::internal(error.to_string()))?;
-    let value =
-        expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(crate::query::failure::from_datafusion)?;
-    mapping::datum_at(&value, 0)
+    expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(crate::query::failure::from_datafusion)
 }
 
 /// `datum` as a value of a key column; only integers may be of another type.

@@ -33,6 +33,7 @@ use tokio::sync::OnceCell;
 use super::{
     access::Chosen,
     bounds::{Compiled, Spans},
+    intervals::Conditions,
     rows::RowShape,
     store::ScanSpec,
 };
@@ -84,12 +85,22 @@ impl fmt::Debug for Source {
 /// Numbers scans, so that the scans of one run are told apart.
 static NEXT_SCAN: AtomicU64 = AtomicU64::new(0);
 
-/// Scans some columns of the rows that [`Compiled`] bounds leave. Its partitions take contiguous shares of the regions.
+/// What makes a scan faster, and never changes the query's result.
+#[derive(Clone)]
+pub struct Hints {
+    /// For skipping column blocks.
+    pub conditions: Conditions,
+    /// Ascending keys that cut the table into parts of like size. Without them the parts are the regions.
+    pub borders: Arc<[Bytes]>,
+}
+
+/// Scans some columns of the rows that [`Compiled`] bounds leave. Its partitions take contiguous shares of the keys.
 pub struct RegionScan {
     id: u64,
     table: Table,
     columns: Vec<usize>,
     bounds: Compiled,
+    hints: Hints,
     index: Option<Arc<IndexCodec>>,
     limit: Option<usize>,
     spec: Bytes,
@@ -106,6 +117,7 @@ impl RegionScan {
         table: Table,
         columns: Vec<usize>,
         chosen: Chosen,
+        hints: Hints,
         limit: Option<usize>,
         state: &dyn Session,
     ) -> Result<Self> {
@@ -129,6 +141,7 @@ impl RegionScan {
                 .with_scheduling_type(SchedulingType::Cooperative),
             ),
             index: chosen.index.map(Arc::new),
+            hints,
             table,
             columns,
             limit,
@@ -248,6 +261,7 @@ impl ExecutionPlan for RegionScan {
             table: Arc::clone(&self.table),
             columns: self.columns.clone(),
             bounds: self.bounds.clone(),
+            hints: self.hints.clone(),
             index: self.index.clone(),
             limit: self.limit,
             spec: self.spec.clone(),
@@ -277,6 +291,7 @@ impl ExecutionPlan for RegionScan {
             partitions: self.properties.partitioning.partition_count(),
             txn: source.reader.txn(self.table.storage_id).counting(&self.trips),
             bounds: self.bounds.clone(),
+            hints: self.hints.clone(),
             index: self.index.clone(),
             shape: Arc::clone(&self.shape),
             spec: self.spec.clone(),
@@ -301,6 +316,7 @@ struct Share {
     partitions: usize,
     txn: kv::Txn,
     bounds: Compiled,
+    hints: Hints,
     index: Option<Arc<IndexCodec>>,
     shape: Arc<RowShape>,
     spec: Bytes,
@@ -328,14 +344,17 @@ impl Share {
         })
     }
 
-    /// The spans of the whole scan; ranges are cut at the borders of regions.
+    /// The spans of the whole scan; ranges are cut at the borders of regions, and at those of the hints.
     async fn spans(&self) -> Result<Arc<Spans>> {
         let cell = Arc::clone(&self.source.spans.entry(self.scan).or_default());
         let spans = cell
             .get_or_try_init(|| async {
                 let spans = match self.bounds.spans()? {
                     Spans::Ranges(ranges) if self.partitions > 1 => {
-                        Spans::Ranges(cut_at_regions(self.txn.client(), ranges).await?)
+                        let ranges = cut_at_regions(self.txn.client(), ranges).await?;
+                        // With a limit the first part has enough rows.
+                        let borders = if self.limit.is_none() { &self.hints.borders[..] } else { &[] };
+                        Spans::Ranges(ranges.into_iter().flat_map(|range| cut_at(borders, range)).collect())
                     }
                     other => other,
                 };
@@ -375,6 +394,7 @@ impl Share {
             range,
             limit: self.limit.unwrap_or(0) as u64,
             pushdown: (!plain).then(|| self.spec.clone()),
+            wanted: self.hints.conditions.intervals(),
             ..Default::default()
         });
         let shape = Arc::clone(&self.shape);
@@ -413,10 +433,23 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
+fn cut_at(borders: &[Bytes], mut range: KeyRange) -> Vec<KeyRange> {
+    let mut parts = Vec::new();
+    for border in borders {
+        if *border > range.start && range.contains(border) {
+            parts.push(KeyRange::new(std::mem::replace(&mut range.start, border.clone()), border.clone()));
+        }
+    }
+    parts.push(range);
+    parts
+}
+
 /// The contiguous share of partition `at` of `of`, so that each partition's rows are in the key's order.
+/// Parts that touch are joined again, because a cut through a column block costs a copy.
 fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / of;
-    ranges[border(at)..border(at + 1)].to_vec()
+    let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);
+    touching.map(|parts| KeyRange::new(parts[0].start.clone(), parts[parts.len() - 1].end.clone())).collect()
 }
 
 #[cfg(test)]
@@ -425,8 +458,11 @@ mod tests {
 
     #[test]
     fn partitions_share_all_ranges_in_order() {
-        let ranges: Vec<KeyRange> = (0..5_u8).map(|at| KeyRange::new(vec![at], vec![at + 1])).collect();
-        let shared: Vec<KeyRange> = (0..3).flat_map(|at| own_share(&ranges, at, 3)).collect();
-        assert_eq!(shared, ranges);
+        let range = |start: u8, end: u8| KeyRange::new(vec![start], vec![end]);
+        let borders = [1, 2, 3, 4, 6, 8].map(|key| Bytes::from(vec![key]));
+        let parts = Vec::from_iter([range(1, 5), range(7, 9)].into_iter().flat_map(|range| cut_at(&borders, range)));
+        assert_eq!(parts.len(), 6);
+        let shares = [0, 1].map(|at| own_share(&parts, at, 2));
+        assert_eq!(shares, [vec![range(1, 4)], vec![range(4, 5), range(7, 9)]]);
     }
 }

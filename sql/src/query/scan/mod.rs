@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   WHERE k = $1 AND v > 3      bounds    which conditions fix or bound the key's columns   (when planned)
-//!        │                      points or key ranges, cut at region borders                 (when it runs)
+//!        │                      points or key ranges, cut into parts of like size           (when it runs)
 //!   RegionScan ── partition 0 ── kv::Scan ── region 2 ┐
 //!              └─ partition 1 ── kv::Scan ── region 3 ┤ store-side half: decode, project    (store)
 //!                                                     └ Arrow batches, one page ahead
@@ -12,13 +12,15 @@
 //! access path that both the scan and the key plans use, [`access`] the choice between the primary key and the indexes, [`store::RowScan`] the half that runs where the rows are. A range in which the
 //! transaction has written itself is scanned plainly and decoded here, so that it sees its own writes.
 //!
-//! Conditions are never left to the bounds alone: DataFusion filters again above. Not here: filters, top-n and
+//! Conditions on other columns become [`intervals`], by which the store skips column blocks.
+//! Conditions are never left to the bounds or the intervals alone: DataFusion filters again above. Not here: filters, top-n and
 //! aggregates in the store.
 
 pub mod access;
 pub mod bounds;
 pub mod by_index;
 pub mod exec;
+pub mod intervals;
 pub mod rows;
 pub mod store;
 
@@ -30,7 +32,8 @@ use catalog::{Table, TableDescriptor, types::arrow as mapping};
 use datafusion::{
     catalog::{Session, TableProvider},
     common::{Constraint, Constraints, Result},
-    logical_expr::{Expr, TableProviderFilterPushDown, TableType},
+    datasource::source_as_provider,
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType},
     physical_plan::ExecutionPlan,
 };
 
@@ -68,6 +71,13 @@ impl RegionTable {
     }
 }
 
+/// The conditions of a scan that may bound its keys.
+pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
+    let provider = source_as_provider(&scan.source).ok();
+    let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
+    scan.filters.iter().filter(|filter| table.is_none_or(|table| access::mentions_key(filter, &table.table))).collect()
+}
+
 /// An Arrow schema of some of a table's columns.
 pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
     let field = |at: &usize| {
@@ -93,7 +103,7 @@ impl TableProvider for RegionTable {
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let useful = |filter: &&Expr| {
-            if access::mentions_key(filter, &self.table) {
+            if access::mentions_key(filter, &self.table) || intervals::takes(filter, &self.table) {
                 TableProviderFilterPushDown::Inexact
             } else {
                 TableProviderFilterPushDown::Unsupported
@@ -111,7 +121,11 @@ impl TableProvider for RegionTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
         let chosen = access::choose(filters, &self.table, self.statistics());
-        let scan = exec::RegionScan::new(Arc::clone(&self.table), columns, chosen, limit, state)?;
+        let hints = exec::Hints {
+            conditions: intervals::Conditions::new(filters, &self.table, state)?,
+            borders: self.statistics().map(|known| Arc::clone(&known.borders)).unwrap_or_default(),
+        };
+        let scan = exec::RegionScan::new(Arc::clone(&self.table), columns, chosen, hints, limit, state)?;
         Ok(Arc::new(scan))
     }
 }

@@ -20,8 +20,12 @@ use kv::{ScanChunk, ScanSink, StoreScan};
 use lru::LruCache;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::wire::Interval;
 
-use super::rows::{RowBuilder, RowShape};
+use super::{
+    intervals,
+    rows::{RowBuilder, RowShape},
+};
 use crate::codec::row::Stored;
 
 /// The format of [`ScanSpec`]; a store refuses a newer one.
@@ -169,6 +173,12 @@ impl StoreScan for RowScan {
         // Arrow does not copy a single part, and operators would count the whole block's memory for it.
         parts.push(batches[0].slice(0, 0));
         Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
+    }
+
+    fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
+        let (spec, batch) = (self.decoded(spec)?.0, batch_of(chunk)?);
+        let columns = spec.wanted.iter().zip(batch.columns());
+        Ok(columns.filter_map(|(at, values)| intervals::of_column(spec.columns[*at as usize].id, values)).collect())
     }
 
     fn bytes(&self, chunk: &ScanChunk) -> usize {

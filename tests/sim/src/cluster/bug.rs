@@ -111,6 +111,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::StaleBlock),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::SkipNewerRows),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedFromTheFuture),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),

@@ -1,5 +1,7 @@
 //! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks, and through the row cache.
 //!
+//! Some snapshots are follower reads. A third scan wants only the newest rows, so statistics skip blocks.
+//!
 //! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -10,9 +12,9 @@ use kv::{CommitOptions, Error, Rows, ScanChunk, ScanOptions, ScanSink, StoreScan
 use parking_lot::Mutex;
 use prost::Message;
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
-    wire::{GetResponse, KeyValue},
+    wire::{GetResponse, Interval, KeyValue},
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -26,6 +28,9 @@ const KEYS: u64 = 48;
 const LOAD_ROWS: u64 = 5;
 /// Between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
+
+/// Age of a follower read's timestamp: more than the lag of the closed timestamp.
+const FOLLOWER_LAG_MS: u64 = 1_800;
 
 /// So small that blocks and segments are folded, dropped and refused all the time.
 pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
@@ -50,6 +55,11 @@ fn pair(spec: &Bytes, key: &[u8], value: &[u8]) -> KeyValue {
     KeyValue { key: key.to_vec().into(), value: if *spec == ONLY_KEYS { Bytes::new() } else { value.to_vec().into() } }
 }
 
+/// The start timestamp of the transaction that has written a row; 0 for a loaded row.
+fn written_at(row: &KeyValue) -> i64 {
+    row.value[..].try_into().map_or(0, i64::from_be_bytes)
+}
+
 impl ScanSink for Pairs {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         self.1.push(pair(&self.0, key, value));
@@ -72,6 +82,10 @@ impl StoreScan for PairScan {
     }
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
         Ok(Arc::new(Vec::from_iter(slices.iter().flat_map(|(at, rows)| pairs(&chunks[*at])[rows.clone()].to_vec()))))
+    }
+    fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
+        let greatest = pairs(chunk).iter().map(written_at).max().filter(|_| *spec == WHOLE_ROWS);
+        Ok(Vec::from_iter(greatest.map(|greatest| Interval { column: 0, least: 0, greatest })))
     }
     fn bytes(&self, chunk: &ScanChunk) -> usize {
         pairs(chunk).iter().map(Message::encoded_len).sum()
@@ -102,8 +116,12 @@ fn key(number: u64) -> Bytes {
 }
 
 async fn scan(txn: &Txn, numbers: &Range<u64>, pushdown: Option<Bytes>) -> Result<Vec<KeyValue>, Error> {
+    scan_with(txn, numbers, ScanOptions { pushdown, ..Default::default() }).await
+}
+
+async fn scan_with(txn: &Txn, numbers: &Range<u64>, options: ScanOptions) -> Result<Vec<KeyValue>, Error> {
     let range = KeyRange::new(key(numbers.start), key(numbers.end));
-    let (mut scan, mut rows) = (txn.scan(ScanOptions { range, pushdown, ..Default::default() }), Vec::new());
+    let (mut scan, mut rows) = (txn.scan(ScanOptions { range, ..options }), Vec::new());
     while let Some(page) = scan.next_page().await? {
         rows.extend(page.chunk.iter().flat_map(pairs).cloned());
         rows.extend(page.rows.into_iter().map(|(key, value)| KeyValue { key, value }));
@@ -124,7 +142,10 @@ async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Err
 }
 
 async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
-    let txn = client.begin().await?;
+    let mut txn = client.begin().await?;
+    if seat.rng.random_bool(0.25) {
+        txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
+    }
     // Others write meanwhile, and build blocks at later timestamps.
     if seat.rng.random_bool(0.3) {
         seat.world.sleep(seat.owner, 3 * PAUSE_MAX).await;
@@ -136,6 +157,15 @@ async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
     let of_rows = Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| pair(&spec, &row.key, &row.value)));
     if of_blocks != of_rows {
         seat.world.fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
+    }
+    if let Some(newest) = of_rows.iter().max_by_key(|row| written_at(row)).filter(|_| spec == WHOLE_ROWS) {
+        let wanted = vec![Interval { column: 0, least: written_at(newest), greatest: i64::MAX }];
+        let options = ScanOptions { pushdown: Some(WHOLE_ROWS), wanted, ..Default::default() };
+        let rows = scan_with(&txn, &numbers, options).await?;
+        if !rows.contains(newest) {
+            seat.world.fail(format!("at {} statistics have skipped the row {:?}", txn.start_ts(), newest.key));
+        }
+        seat.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
     }
     let key = key(seat.rng.random_range(numbers));
     let alone = txn.get(&key).await?.map(|value| pair(&spec, &key, &value));

@@ -111,6 +111,11 @@ fn a_column_block_without_its_newer_versions_is_found() {
 }
 
 #[test]
+fn statistics_that_skip_newer_versions_are_found() {
+    must_be_found(Kind::Blocks, 4, Bug::Kv(Kv::SkipNewerRows));
+}
+
+#[test]
 fn a_cached_row_from_the_future_is_found() {
     must_be_found(Kind::Blocks, 2, Bug::Kv(Kv::CachedFromTheFuture));
 }

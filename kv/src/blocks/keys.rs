@@ -1,0 +1,92 @@
+//! The sorted keys of a column block, without the prefix that all keys of its range share.
+
+use std::{cmp::Ordering, ops::Range};
+
+/// Integer keys take two or three bytes each.
+pub(super) struct Keys {
+    shared: usize,
+    suffixes: Vec<u8>,
+    count: usize,
+    /// Where each suffix ends. Empty while all suffixes have the same length.
+    ends: Vec<u32>,
+}
+
+impl Keys {
+    /// For keys whose first `shared` bytes are the same.
+    pub(super) fn new(shared: usize) -> Keys {
+        Keys { shared, suffixes: Vec::new(), count: 0, ends: Vec::new() }
+    }
+    pub(super) fn shared(&self) -> usize {
+        self.shared
+    }
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+    /// Memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.suffixes.len() + size_of_val(&self.ends[..])
+    }
+    pub(super) fn push(&mut self, key: &[u8]) {
+        self.push_suffix(&key[self.shared..]);
+    }
+    pub(super) fn push_suffix(&mut self, suffix: &[u8]) {
+        if self.ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {
+            let width = self.suffixes.len() / self.count;
+            self.ends.extend((1..=self.count).map(|count| (count * width) as u32));
+        }
+        self.suffixes.extend_from_slice(suffix);
+        self.count += 1;
+        if !self.ends.is_empty() {
+            self.ends.push(self.suffixes.len() as u32);
+        }
+    }
+    pub(super) fn suffix(&self, at: usize) -> &[u8] {
+        if self.ends.is_empty() {
+            let width = self.suffixes.len() / self.count;
+            return &self.suffixes[at * width..][..width];
+        }
+        &self.suffixes[at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[at] as usize]
+    }
+
+    /// The same keys in as little memory as possible, once they are known to share `shared` bytes.
+    pub(super) fn packed(mut self, shared: usize) -> Keys {
+        if shared > self.shared {
+            let mut shorter = Keys::new(shared);
+            (0..self.count).for_each(|at| shorter.push_suffix(&self.suffix(at)[shared - self.shared..]));
+            self = shorter;
+        }
+        self.suffixes.shrink_to_fit();
+        self.ends.shrink_to_fit();
+        self
+    }
+
+    /// The row of a key of the range; an empty range at the key's place when there is none.
+    pub(super) fn find(&self, key: &[u8]) -> Range<usize> {
+        let (mut low, mut high) = (0, self.count);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.suffix(middle).cmp(&key[self.shared..]) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal => return middle..middle + 1,
+                Ordering::Greater => high = middle,
+            }
+        }
+        low..low
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_found_with_one_length_and_with_several() {
+        for (all, bytes) in [(&["taa", "tab", "tad"][..], 3), (&["ta", "tab", "tadd"], 15)] {
+            let mut keys = Keys::new(1);
+            all.iter().for_each(|key| keys.push(key.as_bytes()));
+            let keys = keys.packed(2);
+            assert_eq!(Vec::from_iter(all.iter().map(|key| keys.find(key.as_bytes()))), [0..1, 1..2, 2..3]);
+            assert_eq!((keys.find(b"tac"), keys.find(b"taz"), keys.bytes()), (2..2, 3..3, bytes));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The intervals by which a store skips column blocks: those of a block's columns, and those that a scan's conditions want. PURE.
+//!
+//! Integers, dates, timestamps and decimals take part, each by the integer that Arrow keeps.
+//! A decimal beyond 64 bits counts as the nearest 64-bit value on both sides, so two intervals that meet still meet.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{Array, ArrayRef, ArrowPrimitiveType, AsArray},
+    compute::{max, min},
+    datatypes::{
+        DataType, Date32Type, Decimal128Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType,
+    },
+};
+use catalog::{ColumnDescriptor, TableDescriptor, types::arrow as mapping};
+use datafusion::{
+    catalog::Session,
+    common::{DFSchema, Result},
+    logical_expr::Expr,
+    physical_expr::PhysicalExpr,
+};
+use proto::wire::Interval;
+
+use super::bounds::{self, Bound};
+
+/// The least and the greatest value that is not NULL. `None` for another type, and without such a value.
+fn extremes(values: &dyn Array) -> Option<(i128, i128)> {
+    fn of<T: ArrowPrimitiveType<Native: Into<i128>>>(values: &dyn Array) -> Option<(i128, i128)> {
+        let values = values.as_primitive::<T>();
+        Some((min(values)?.into(), max(values)?.into()))
+    }
+    match values.data_type() {
+        DataType::Int16 => of::<Int16Type>(values),
+        DataType::Int32 => of::<Int32Type>(values),
+        DataType::Int64 => of::<Int64Type>(values),
+        DataType::Date32 => of::<Date32Type>(values),
+        DataType::Timestamp(TimeUnit::Microsecond, _) => of::<TimestampMicrosecondType>(values),
+        DataType::Decimal128(..) => of::<Decimal128Type>(values),
+        _ => None,
+    }
+}
+
+fn interval(column: u32, least: i128, greatest: i128) -> Interval {
+    let narrow = |value: i128| value.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
+    Interval { column, least: narrow(least), greatest: narrow(greatest) }
+}
+
+/// The interval of the values of the column with this id.
+pub fn of_column(id: u32, values: &ArrayRef) -> Option<Interval> {
+    extremes(values).map(|(least, greatest)| interval(id, least, greatest))
+}
+
+fn stored_type(column: &ColumnDescriptor) -> Option<DataType> {
+    let stored = mapping::data_type(column.column_type);
+    let is_numbered = stored.is_signed_integer() || stored.is_temporal() || stored.is_decimal();
+    (is_numbered && !column.column_type.is_opaque()).then_some(stored)
+}
+
+/// Whether a condition bounds a column that has intervals.
+pub fn takes(filter: &Expr, table: &TableDescriptor) -> bool {
+    table.columns.iter().any(|column| stored_type(column).is_some() && bounds::bounds_column(filter, &column.name))
+}
+
+/// One condition on one column.
+#[derive(Clone, Debug)]
+struct Condition {
+    column: u32,
+    stored: DataType,
+    /// The column has one of these values, as far as the two sides say.
+    values: Vec<Arc<dyn PhysicalExpr>>,
+    /// What is added to the least value; `None` leaves that side open.
+    below: Option<i128>,
+    /// The same for the greatest value.
+    above: Option<i128>,
+}
+
+/// The conditions of a scan that give intervals.
+#[derive(Clone, Debug)]
+pub struct Conditions(Arc<[Condition]>);
+
+impl Conditions {
+    /// Compiles what it can of `filters`, which all hold.
+    pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
+        let (mut conditions, no_columns) = (Vec::new(), DFSchema::empty());
+        for (column, stored) in table.columns.iter().filter_map(|column| Some((column, stored_type(column)?))) {
+            for filter in filters {
+                let (values, below, above) = match bounds::ranges(filter, &column.name) {
+                    Some((true, Bound { value, inclusive })) => (vec![value], Some(i128::from(!inclusive)), None),
+                    Some((false, Bound { value, inclusive })) => (vec![value], None, Some(-i128::from(!inclusive))),
+                    None => match bounds::alternatives(filter, &column.name) {
+                        Some(values) => (values, Some(0), Some(0)),
+                        None => continue,
+                    },
+                };
+                let compiled = values.into_iter().map(|value| state.create_physical_expr(value, &no_columns));
+                let values = compiled.collect::<Result<_>>()?;
+                conditions.push(Condition { column: column.id, stored: stored.clone(), values, below, above });
+            }
+        }
+        Ok(Conditions(conditions.into()))
+    }
+
+    /// The intervals for the values of this run. A value that fails or is NULL gives none: the filter above the scan deals with that.
+    pub fn intervals(&self) -> Vec<Interval> {
+        self.0.iter().filter_map(Condition::interval).collect()
+    }
+}
+
+impl Condition {
+    fn interval(&self) -> Option<Interval> {
+        let (mut least, mut greatest) = (i128::MAX, i128::MIN);
+        for value in &self.values {
+            let value = bounds::one_value(value).ok().filter(|value| counts_alike(value.data_type(), &self.stored))?;
+            let (value, _) = extremes(&value)?;
+            (least, greatest) = (least.min(value), greatest.max(value));
+        }
+        let least = self.below.map_or(i128::MIN, |step| least.saturating_add(step));
+        Some(interval(self.column, least, self.above.map_or(i128::MAX, |step| greatest.saturating_add(step))))
+    }
+}
+
+/// Equal integers of these two types stand for equal values.
+fn counts_alike(a: &DataType, b: &DataType) -> bool {
+    match (a, b) {
+        (DataType::Decimal128(_, a), DataType::Decimal128(_, b)) => a == b,
+        _ => a == b || (a.is_signed_integer() && b.is_signed_integer()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{Decimal128Array, Float64Array, Int32Array};
+    use datafusion::physical_expr::expressions::lit;
+
+    use super::*;
+
+    #[test]
+    fn a_column_has_the_interval_of_its_values() {
+        let of = |values: ArrayRef| of_column(3, &values).map(|found| (found.least, found.greatest));
+        assert_eq!(of(Arc::new(Int32Array::from(vec![Some(4), None, Some(-2)]))), Some((-2, 4)));
+        assert_eq!(of(Arc::new(Decimal128Array::from(vec![1 << 70, 1 << 80]))), Some((i64::MAX, i64::MAX)));
+        assert_eq!(of(Arc::new(Int32Array::new_null(2))), None);
+        assert_eq!(of(Arc::new(Float64Array::from(vec![1.0]))), None);
+    }
+
+    #[test]
+    fn a_condition_gives_an_interval_only_in_the_columns_unit() {
+        let of = |stored, values, below, above| {
+            Condition { column: 3, stored, values, below, above }.interval().map(|found| (found.least, found.greatest))
+        };
+        assert_eq!(of(DataType::Int16, vec![lit(5_i64)], Some(1), None), Some((6, i64::MAX)));
+        assert_eq!(of(DataType::Int32, vec![lit(9), lit(2)], Some(0), Some(0)), Some((2, 9)));
+        assert_eq!(of(DataType::Decimal128(9, 2), vec![lit(5)], None, Some(0)), None);
+    }
+}
