@@ -1,9 +1,9 @@
 //! Filling an index with the entries of the rows that are there.
 //!
 //! ```text
-//!   nobody writes      rows at one timestamp ─► entries, so many as fit into memory ─► sorted ─► ingested
-//!                      while some are written, the next are read. No transaction: nobody knows the index before its table's new
-//!                      descriptor is committed, and without that the entries are garbage
+//!   nobody writes      rows at one timestamp ─► entries ─► sorted and ingested (`dml::loader`)
+//!                      No transaction: nobody knows the index before its table's new descriptor is committed, and without that
+//!                      the entries are garbage
 //!   others write       batches of rows, each in a transaction of its own: it and who changes one of its rows meanwhile write under the
 //!                      same entry's key. They meet as writers do, and one of the two runs again
 //! ```
@@ -17,22 +17,21 @@ use catalog::{
     garbage::Garbage,
     types::Datum,
 };
-use futures::future::try_join;
 use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
 use proto::{KeyRange, Timestamp};
 
 use super::index::not_created;
 use crate::{
     codec::{Entry, IndexCodec, TableCodec, row::Stored},
-    dml::Target,
+    dml::{
+        Target,
+        loader::{CHUNK_BYTES, Loader},
+    },
     gateway::Gateway,
     query::scan::bounds::prefix_end,
     session::{Backend, simple::others_first},
 };
 
-/// Bytes of entries that are sorted and written together. Twice as much is in memory; larger ones would make no faster writes, and keep
-/// the other tasks of a thread waiting while they are sorted.
-const SORTED_BYTES: usize = 16 << 20;
 /// Bytes of a page of rows: as many as a store gives.
 const PAGE_BYTES: u64 = 4 << 20;
 /// Rows whose entries are written in one transaction at most: its locks are short. A batch that met a writer is halved.
@@ -50,33 +49,27 @@ pub async fn load(
     index: IndexCodec,
     backend: &Backend,
 ) -> SqlResult<bool> {
-    let client = gateway.client();
-    let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
-    let (unique, entries) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
-    let mut reading = Reading::new(table, index, reader.scan(options));
-    let (mut sorted, mut has_entries) = (Rows::default(), false);
-    loop {
-        let write = async {
-            if sorted.is_empty() {
-                return Ok(());
-            }
-            client.load_in_background(std::mem::take(&mut sorted), unique).await.map_err(|error| match error {
-                kv::Error::AlreadyExists { key } => not_created(Target::new(Arc::clone(table)).duplicate_key(&key)),
-                other => other.into(),
-            })
-        };
-        let (next, ()) = try_join(reading.next(backend), write).await?;
-        if next.is_empty() {
-            return Ok(has_entries);
+    let (unique, garbage) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
+    let mut loader =
+        Loader::new(gateway.client().clone(), Arc::new(Target::new(Arc::clone(table))), unique, CHUNK_BYTES);
+    let (mut reading, mut has_entries) = (Reading::new(table, index, reader), false);
+    while let Some(entries) = reading.next(backend).await? {
+        if !has_entries && !entries.is_empty() {
+            gateway.note_garbage(garbage).await?;
+            has_entries = true;
         }
-        gateway.note_garbage(entries).await?;
-        (sorted, has_entries) = (next, true);
+        for entry in entries {
+            if loader.push(&entry.key, &entry.value) {
+                loader.advance().await.map_err(not_created)?;
+            }
+        }
     }
+    loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
 /// The same at the `snapshot` of the transaction `older`, which can then use its own index.
 ///
-/// `false`, and nothing is written, when that snapshot has other entries than `reader`, or the entries do not fit into one run.
+/// `false`, and nothing is written, when that snapshot has other entries than `reader`, or the entries do not fit into one chunk.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -86,10 +79,12 @@ pub async fn load_at(
 ) -> SqlResult<bool> {
     let mut runs = Vec::new();
     for txn in [reader, older] {
-        let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
-        let entries = Reading::new(table, index.clone(), txn.scan(options)).next(backend).await?;
-        if entries.bytes() >= SORTED_BYTES {
-            return Ok(false);
+        let (mut reading, mut entries) = (Reading::new(table, index.clone(), txn), Rows::default());
+        while let Some(more) = reading.next(backend).await? {
+            more.iter().for_each(|entry| entries.push(&entry.key, &entry.value));
+            if entries.bytes() >= CHUNK_BYTES {
+                return Ok(false);
+            }
         }
         // A duplicate is reported by the other way to load.
         runs.push(entries.sort().ok());
@@ -113,7 +108,8 @@ struct Reading {
 }
 
 impl Reading {
-    fn new(table: &Table, index: IndexCodec, scan: Scan) -> Self {
+    fn new(table: &Table, index: IndexCodec, reader: &Txn) -> Self {
+        let scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
         let columns = &index.descriptor.columns;
         let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
         let wanted = (0..table.columns.len()).map(is_wanted).collect();
@@ -121,25 +117,20 @@ impl Reading {
         Reading { rows, index, wanted, row, scan }
     }
 
-    /// The next entries; none at the end.
-    async fn next(&mut self, backend: &Backend) -> SqlResult<Rows> {
-        let mut entries = Rows::default();
-        while entries.bytes() < SORTED_BYTES
-            && let Some(page) = self.scan.next_page().await?
-        {
-            // Where nothing is waited for, a cancel would not be seen before the end.
-            others_first().await;
-            backend.progresses(page.rows.len(), 0);
-            for (key, value) in page.rows {
-                // A NULL has no field that would take the place of the row's before.
-                self.row.fill(Datum::Null);
-                self.rows.decode_into(&key, Stored::Shared(&value), Some(&self.wanted), &mut self.row)?;
-                for entry in self.index.entries(&self.row, &key)? {
-                    entries.push(&entry.key, &entry.value);
-                }
-            }
+    /// The entries of the next page of rows; `None` at the end.
+    async fn next(&mut self, backend: &Backend) -> SqlResult<Option<Vec<Entry>>> {
+        let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+        // Where nothing is waited for, a cancel would not be seen before the end.
+        others_first().await;
+        backend.progresses(page.rows.len(), 0);
+        let mut entries = Vec::with_capacity(page.rows.len());
+        for (key, value) in page.rows {
+            // A NULL has no field that would take the place of the row's before.
+            self.row.fill(Datum::Null);
+            self.rows.decode_into(&key, Stored::Shared(&value), Some(&self.wanted), &mut self.row)?;
+            entries.extend(self.index.entries(&self.row, &key)?);
         }
-        Ok(entries)
+        Ok(Some(entries))
     }
 }
 

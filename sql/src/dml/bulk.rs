@@ -1,21 +1,28 @@
 //! Filling a storage id that no other transaction reads yet. Rows and index entries are gathered, sorted and loaded without transactions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use catalog::{Table, error::SqlResult, types::Datum};
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
 use futures::future::BoxFuture;
-use kv::{Client, Rows};
+use kv::Client;
 use proto::KeyRange;
 
-use super::Target;
+use super::{
+    Target,
+    loader::{CHUNK_BYTES, Loader},
+};
 use crate::{
     query::scan::{bounds::prefix_end, store::ScanSpec},
     statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES},
 };
 
-/// Bytes of rows that are loaded together. Rows often come in key order, so larger runs would gain nothing.
-const ROW_BYTES: usize = 12 << 20;
-/// Bytes of the entries of all indexes that wait. Runs of one index overlap, so fewer runs mean fewer compactions.
-const ENTRY_BYTES: usize = 48 << 20;
+/// Bytes of the chunks of all indexes together.
+const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
 /// The session's part in a bulk load (`session::staging`).
 pub trait Loads: Send {
@@ -25,38 +32,8 @@ pub trait Loads: Send {
     fn end_load(&mut self, writer: BulkWriter) -> BoxFuture<'_, SqlResult<()>>;
 }
 
-/// The rows of the table, or the entries of one index.
-struct Lane {
-    waiting: Rows,
-    distinct: bool,
-    /// One load at a time, so that each load finds the keys of all earlier ones.
-    loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
-}
-
-impl Lane {
-    fn new(distinct: bool) -> Lane {
-        Lane { waiting: Rows::default(), distinct, loading: None }
-    }
-
-    /// Waits for the load under way, and starts the next one if rows wait.
-    async fn advance(&mut self, client: &Client, target: &Target) -> SqlResult<()> {
-        if let Some(loading) = self.loading.take() {
-            loading.await.map_err(|error| match error {
-                kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
-                other => other.into(),
-            })?;
-        }
-        if !self.waiting.is_empty() {
-            self.loading = Some(client.load_in_background(std::mem::take(&mut self.waiting), self.distinct));
-        }
-        Ok(())
-    }
-}
-
 /// Builds the column blocks of loaded rows while the next rows are read, so the first scan finds them.
 struct BlockBuilder {
-    /// The last key, while all keys have come in order. Rows in another order would drop the blocks again.
-    last_key: Option<Bytes>,
     /// The blocks below this key are built or under way.
     built_to: Bytes,
     /// The end of the rows whose load is under way.
@@ -69,11 +46,10 @@ struct BlockBuilder {
 impl BlockBuilder {
     fn new(table: &Table) -> Self {
         let (built_to, sample) = (table.rows().start, (0, vec![0; table.columns.len()]));
-        BlockBuilder { last_key: Some(Bytes::new()), built_to, loading_to: None, sample, building: None }
+        BlockBuilder { built_to, loading_to: None, sample, building: None }
     }
 
-    fn see(&mut self, key: Bytes, row: &[Datum]) {
-        self.last_key = self.last_key.take().is_some_and(|last| last < key).then_some(key);
+    fn see(&mut self, row: &[Datum]) {
         if self.sample.0 < BLOCKS_FROM_ROWS {
             self.sample.0 += 1;
             self.sample.1.iter_mut().zip(row).for_each(|(bytes, datum)| *bytes += datum.heap_bytes() as u64);
@@ -81,15 +57,16 @@ impl BlockBuilder {
     }
 
     /// A load has ended, and the load of all rows that were seen since has begun.
-    async fn advance(&mut self, client: &Client, table: &Table) {
+    /// `last_key`: while all keys have ascended. Rows in another order would drop the blocks again.
+    async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
         if let Some(building) = self.building.take()
             && let Err(error) = building.await
         {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
         let (rows, bytes) = &self.sample;
-        let loaded_to = std::mem::replace(&mut self.loading_to, self.last_key.as_deref().map(prefix_end));
-        let is_worth = self.last_key.is_some() && *rows >= BLOCKS_FROM_ROWS;
+        let loaded_to = std::mem::replace(&mut self.loading_to, last_key.map(prefix_end));
+        let is_worth = last_key.is_some() && *rows >= BLOCKS_FROM_ROWS;
         let Some(end) = loaded_to.filter(|end| is_worth && *end > self.built_to) else { return };
         let narrow = table.visible().map(|(at, _)| at).filter(|at| bytes[*at] <= rows * u64::from(NARROW_BYTES));
         let range = KeyRange::new(std::mem::replace(&mut self.built_to, end.clone()), end);
@@ -101,18 +78,22 @@ impl BlockBuilder {
 /// Writes rows to a storage id that only its transaction knows. After a failure the written rows stay, and the storage id is garbage.
 pub struct BulkWriter {
     client: Client,
-    target: Target,
-    rows: Lane,
+    target: Arc<Target>,
+    rows: Loader,
     /// In the order of the target's indexes.
-    indexes: Vec<Lane>,
+    indexes: Vec<Loader>,
     blocks: BlockBuilder,
 }
 
 impl BulkWriter {
     /// Into the storage id of `target`.
     pub fn new(client: Client, target: Target) -> Self {
-        let indexes = target.indexes.iter().map(|index| Lane::new(index.descriptor.unique)).collect();
-        let (rows, blocks) = (Lane::new(target.table.primary_key.is_some()), BlockBuilder::new(&target.table));
+        let target = Arc::new(target);
+        let loader = |distinct, chunk_bytes| Loader::new(client.clone(), Arc::clone(&target), distinct, chunk_bytes);
+        let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
+        let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
+        let (rows, blocks) =
+            (loader(target.table.primary_key.is_some(), CHUNK_BYTES), BlockBuilder::new(&target.table));
         BulkWriter { client, rows, indexes, blocks, target }
     }
 
@@ -123,34 +104,41 @@ impl BulkWriter {
 
     /// Adds a row, which has this key and this value. 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.
     pub async fn push(&mut self, key: Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
-        self.rows.waiting.push(&key, &value);
-        let share = ENTRY_BYTES / self.indexes.len().max(1);
-        for (index, lane) in self.target.indexes.iter().zip(&mut self.indexes) {
-            index.entries(row, &key)?.into_iter().for_each(|entry| lane.waiting.push(&entry.key, &entry.value));
-            if lane.waiting.bytes() >= share {
-                // Two rows with one key also have one entry. The error must name the primary key.
-                self.rows.advance(&self.client, &self.target).await?;
-                self.rows.advance(&self.client, &self.target).await?;
-                lane.advance(&self.client, &self.target).await?;
-            }
+        self.blocks.see(row);
+        if self.rows.push(&key, &value) {
+            self.rows.advance().await?;
+            self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
         }
-        self.blocks.see(key, row);
-        if self.rows.waiting.bytes() >= ROW_BYTES {
-            self.rows.advance(&self.client, &self.target).await?;
-            self.blocks.advance(&self.client, &self.target.table).await;
+        for (index, loader) in self.target.indexes.iter().zip(&mut self.indexes) {
+            for entry in index.entries(row, &key)? {
+                if loader.push(&entry.key, &entry.value)
+                    && let Err(error) = loader.advance().await
+                {
+                    return Err(primary_key_first(&mut self.rows, error).await);
+                }
+            }
         }
         Ok(())
     }
 
     /// Loads what is left, and waits for all loads and their column blocks.
     pub async fn finish(&mut self) -> SqlResult<()> {
-        for _start_then_wait in 0..2 {
-            for lane in std::iter::once(&mut self.rows).chain(&mut self.indexes) {
-                lane.advance(&self.client, &self.target).await?;
-            }
-            self.blocks.advance(&self.client, &self.target.table).await;
+        self.rows.finish().await?;
+        for _earlier_rows_then_the_last in 0..2 {
+            self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
         }
-        self.blocks.advance(&self.client, &self.target.table).await;
+        for loader in &mut self.indexes {
+            loader.finish().await?;
+        }
+        self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
         Ok(())
+    }
+}
+
+/// Two rows with one key also have one entry. The error must name the primary key.
+async fn primary_key_first(rows: &mut Loader, of_index: SqlError) -> SqlError {
+    match of_index.sqlstate {
+        SqlState::UNIQUE_VIOLATION => rows.finish().await.err().unwrap_or(of_index),
+        _ => of_index,
     }
 }

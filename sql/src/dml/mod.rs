@@ -8,6 +8,7 @@ pub mod conflict;
 pub mod entries;
 pub mod foreign;
 pub mod identity;
+pub mod loader;
 pub mod locking;
 pub mod returning;
 pub mod select_for;

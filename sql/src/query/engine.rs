@@ -14,7 +14,7 @@ use datafusion::{
     common::{DFSchema, Result, tree_node::TreeNode},
     config::{ConfigNonZeroUsize, ConfigOptions},
     execution::{
-        SessionState, SessionStateBuilder, SessionStateDefaults, TaskContext,
+        SessionState, SessionStateBuilder, SessionStateDefaults, SpillFile, TaskContext,
         disk_manager::{DiskManagerBuilder, DiskManagerMode},
         memory_pool::FairSpillPool,
         runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
@@ -63,7 +63,7 @@ const IDLE_RULES: [&str; 10] = [
 pub struct Limits {
     /// Memory of sorts, aggregates and joins. Beyond it sorts and aggregates go on on disk; a join fails with 53200.
     pub memory_bytes: usize,
-    /// Files of sorts and aggregates; beyond it a query fails with 53100.
+    /// Files of sorts, aggregates and bulk loads; beyond it a statement fails with 53100.
     pub disk_bytes: u64,
     /// Where the files are made; `None` for the system's folder of temporary files.
     pub folder: Option<PathBuf>,
@@ -178,6 +178,11 @@ pub fn options() -> ConfigOptions {
     // PostgreSQL types travel in the fields' metadata, which the two plans may keep differently.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
+}
+
+/// A file within [`Limits::disk_bytes`], which is removed when it is dropped.
+pub fn temporary_file() -> Result<Arc<dyn SpillFile>> {
+    ENGINE.runtime.disk_manager.create_tmp_file("a bulk load")
 }
 
 /// `generate_series` in FROM.
