@@ -53,7 +53,7 @@ def _one_round(system, pieces):
 
 
 def compare(systems, table, rows, rounds):
-    """Adds a line for each step to `table`. Fails when answers differ."""
+    """Adds a line for each step to `table`. Fails when answers differ. Returns FlareDB's speed in the steps that have a wall."""
     pieces, seconds, answers = _pieces(rows), collections.defaultdict(lambda: collections.defaultdict(list)), {}
     for system in systems * rounds:
         for name, wall, took, answer in _one_round(system, pieces):
@@ -61,5 +61,5 @@ def compare(systems, table, rows, rounds):
             if answers.setdefault(name, answer) != answer:
                 sys.exit(f"{name}: {system.name} has another answer")
     table.head(f"{rows} rows, median seconds of {rounds}")
-    for (name, wall), runs in seconds.items():
-        table.line(name, wall, runs, are_seconds=True)
+    speeds = {(name, wall): table.line(name, wall, runs, are_seconds=True) for (name, wall), runs in seconds.items()}
+    return {name: speed for (name, wall), speed in speeds.items() if wall}

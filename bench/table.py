@@ -14,7 +14,7 @@ class Table:
         print(f"\n{unit:<42}", *(f"{name:>10}" for name in self.names), "    speed  wall", *others, flush=True)
 
     def line(self, name, wall, runs, are_seconds=False, note=""):
-        """`runs` has the figures of each system, by its name. `wall` may be None."""
+        """`runs` has the figures of each system, by its name. `wall` may be None. Returns FlareDB's speed."""
         medians = [statistics.median(runs[system]) for system in self.names]
         speeds = [medians[1] / median if are_seconds else median / medians[1] for median in medians]
         is_missed = wall is not None and speeds[0] < wall
@@ -22,6 +22,7 @@ class Table:
         others = (f"{speed:9.2f}" for speed in speeds[2:])
         print(f"{name:<42}", *figures, f"{speeds[0]:9.2f} {wall or '':>5}", *others, note, "MISSED" * is_missed, flush=True)
         self.missed += [name] * is_missed
+        return speeds[0]
 
     def end(self):
         """Fails when a wall was missed."""
