@@ -17,14 +17,14 @@ QUERIES = {
 PIECE_ROWS = 10_000
 
 
-def _pieces(rows):
+def pieces_of(rows):
     def line(n):
         return f"{n}\t{n * 31 % 1000}\t{n * 7919 % 100003}\tsale {n * 2654435761:x} of the day\n"
 
     return ["".join(map(line, range(at, min(at + PIECE_ROWS, rows)))).encode() for at in range(0, rows, PIECE_ROWS)]
 
 
-def _one_round(system, pieces):
+def one_round(system, pieces):
     """Yields the name, the wall, the seconds and the answer of each step."""
     with pgbench.connect(system) as session:
 
@@ -54,9 +54,9 @@ def _one_round(system, pieces):
 
 def compare(systems, table, rows, rounds):
     """Adds a line for each step to `table`. Fails when answers differ. Returns FlareDB's speed in the steps that have a wall."""
-    pieces, seconds, answers = _pieces(rows), collections.defaultdict(lambda: collections.defaultdict(list)), {}
+    pieces, seconds, answers = pieces_of(rows), collections.defaultdict(lambda: collections.defaultdict(list)), {}
     for system in systems * rounds:
-        for name, wall, took, answer in _one_round(system, pieces):
+        for name, wall, took, answer in one_round(system, pieces):
             seconds[name, wall][system.name].append(took)
             if answers.setdefault(name, answer) != answer:
                 sys.exit(f"{name}: {system.name} has another answer")

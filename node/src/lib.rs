@@ -45,6 +45,7 @@ pub mod runner;
 pub mod split_keys;
 pub mod steps;
 pub mod verify;
+pub mod warm_up;
 
 pub use ::pd::{GcRules, MERGE_PART, Rules};
 pub use address_book::AddressBook;

@@ -342,7 +342,7 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>) {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
-        let serving = (running.store.clone(), running.door.service.clone());
+        let serving = (running.store.clone(), running.door.service.clone(), running.client.clone());
         let steps = Steps::new(serving, engine.clone(), running.load.clone(), clock.clone(), spawn);
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),

@@ -22,6 +22,7 @@ use crate::{
     load::LoadMeter,
     measure,
     split_keys::{self, Outline},
+    warm_up::WarmUp,
 };
 
 /// Failures that wait for a heartbeat. What is lost beyond, PD learns from its own deadline.
@@ -51,6 +52,7 @@ fn refused(reason: impl Into<String>) -> Failed {
 pub struct Steps {
     store: StoreHandle,
     service: kv::Service,
+    warm_up: Arc<WarmUp>,
     engine: Arc<dyn Engine>,
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
@@ -65,14 +67,15 @@ pub struct Steps {
 impl Steps {
     /// Over this node's store.
     pub fn new(
-        (store, service): (StoreHandle, kv::Service),
+        (store, service, client): (StoreHandle, kv::Service, kv::Client),
         engine: Arc<dyn Engine>,
         load: Arc<LoadMeter>,
         clock: Arc<dyn Clock>,
         spawn: Arc<dyn Spawn>,
     ) -> Arc<Steps> {
         let (running, failures) = (Mutex::default(), Mutex::default());
-        Arc::new(Steps { store, service, engine, load, clock, spawn, running, failures, ended: watch::Sender::new(0) })
+        let (warm_up, ended) = (WarmUp::new(service.clone(), client, clock.clone()), watch::Sender::new(0));
+        Arc::new(Steps { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
     }
 
     /// Fires when a step has ended.
@@ -146,7 +149,11 @@ impl Steps {
             true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(held)?),
             false => None,
         };
-        Ok(self.store.transfer_leader(target, StoreId(step.to_store)).await?)
+        self.store.transfer_leader(target, StoreId(step.to_store)).await?;
+        if !self.service.blocks_in(&region.range).is_empty() {
+            self.spawn.spawn(Box::pin(Arc::clone(&self.warm_up).run(region.range.clone())));
+        }
+        Ok(())
     }
 
     async fn split(&self, target: &Target, step: SplitStep) -> Result<(), Failed> {

@@ -31,7 +31,9 @@ pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
 /// A new PD that has heard of a majority of the stores waits so long for the others before it plans anything.
 pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
 /// A store whose disk is as slow as this is not trusted with leaderships.
-pub const SLOW_FROM: u32 = 50;
+const SLOW_FROM: u32 = 50;
+/// A slow store is trusted again below this score. With one border, a score near it would move leaderships to and fro.
+const WELL_BELOW: u32 = 35;
 /// Regions of one answer.
 pub const MAX_SCAN: usize = 10_000;
 
@@ -47,6 +49,7 @@ struct Report {
     available_bytes: u64,
     boot_id: u64,
     slow_score: u32,
+    slow: bool,
     cpu_percent: u32,
     stopping: bool,
     room: DiskRoom,
@@ -190,6 +193,7 @@ impl Cluster {
     pub fn observe_store(&mut self, now: Now, status: &StoreStatus, wall_ms: u64) -> Observed {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return Observed::Malformed };
+        let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
         view.report = Some(Report {
             at_ms: now.monotonic_ms,
             wall_ms,
@@ -198,6 +202,7 @@ impl Cluster {
             available_bytes: status.available_bytes,
             boot_id: status.boot_id,
             slow_score: status.slow_score,
+            slow: status.slow_score >= if was_slow { WELL_BELOW } else { SLOW_FROM },
             cpu_percent: status.cpu_percent,
             stopping: status.stopping,
             room: status.room(),
@@ -391,7 +396,7 @@ impl Cluster {
             state: self.state(now, view),
             live: self.is_heard(now, view),
             disk: view.report.as_ref().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
-            slow: view.report.as_ref().is_some_and(|r| r.slow_score >= SLOW_FROM),
+            slow: view.report.as_ref().is_some_and(|r| r.slow),
             stopping: view.report.as_ref().is_some_and(|r| r.stopping),
             cpu: Cpu::of(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
         })

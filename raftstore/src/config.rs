@@ -51,7 +51,7 @@ impl StoreConfig {
             clock_drift: Duration::from_millis(50),
             boot_id: seed,
             hibernates: true,
-            spare_pause: Duration::from_millis(5),
+            spare_pause: Duration::from_millis(20),
             log: LogBounds::default(),
             sync_every: Duration::from_secs(10),
             seed,

@@ -160,12 +160,17 @@ impl BlockCache {
         }
     }
 
+    /// The blocks that overlap `range`, in key order.
+    pub fn blocks_in(&mut self, range: &KeyRange) -> Vec<Arc<Block>> {
+        let first = self.holding(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
+        let entries = self.entries.range(first..).take_while(|(start, _)| range.end.is_empty() || **start < range.end);
+        entries.map(|(_, entry)| Arc::clone(&entry.block)).collect()
+    }
+
     /// Drops all blocks that overlap `range`.
     pub fn remove_in(&mut self, range: &KeyRange) {
-        let first = self.holding(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
-        let starts = self.entries.range(first..).map(|(start, _)| start);
-        for start in Vec::from_iter(starts.take_while(|start| range.end.is_empty() || **start < range.end).cloned()) {
-            self.remove(&start);
+        for block in self.blocks_in(range) {
+            self.remove(&block.range.start);
         }
     }
 

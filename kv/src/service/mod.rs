@@ -50,6 +50,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::future::{Either, select};
 use proto::{
     Epoch, KeyRange, PD_REGION, Region, RegionId, Timestamp,
@@ -181,6 +182,12 @@ impl Service {
     /// Memory of the column blocks, in bytes.
     pub fn block_bytes(&self) -> usize {
         self.inner.caches.blocks.lock().bytes()
+    }
+
+    /// The range and the push-down of each column block, within `range`.
+    pub fn blocks_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
+        let blocks = self.inner.caches.blocks.lock().blocks_in(range);
+        blocks.iter().filter_map(|block| Some((block.range.intersect(range)?, block.spec.clone()))).collect()
     }
 
     /// Memory of the row cache, in bytes.

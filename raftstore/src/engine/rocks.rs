@@ -63,6 +63,10 @@ const DELETIONS_IN_WINDOW: usize = 8 << 10;
 /// or this part of all its records.
 const DELETIONS_PART: f64 = 0.5;
 
+/// RocksDB would at once rewrite each file that it has ingested beside a snapshot: `findings/rocksdb_ingest_rewrite.sh`.
+/// The option can only delay that, here by 30 days.
+const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
+
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// The state in RocksDB.
@@ -148,6 +152,9 @@ fn table_options() -> BlockBasedOptions {
 /// Filters of the data family have key groups in place of keys. Without a family: for files of any family, whose filters have both.
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
+    if cf == Some(Cf::Data) {
+        options = options.get_options_from_string(REWRITE_LATE).expect("RocksDB has the option");
+    }
     if matches!(cf, None | Some(Cf::Data)) {
         // Files record the name. RocksDB ignores the groups in a file with another name.
         let groups = SliceTransform::create("flaredb.KeyGroup.8", group_of, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
@@ -444,6 +451,23 @@ mod tests {
             directories.borrow_mut().push(directory);
             Arc::new(engine)
         });
+    }
+
+    #[test]
+    fn a_file_that_was_ingested_beside_a_snapshot_is_not_rewritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), small()).unwrap();
+        let files = || Vec::from_iter(engine.db.live_files().unwrap().into_iter().map(|file| file.name));
+        let snapshot = engine.snapshot();
+        engine.ingest_file(Cf::Data, engine.sorted_file(&|put| put(b"a long key", b"1")).unwrap()).unwrap();
+        let ingested = files();
+        engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Meta, "a".into(), "1".into())] }).unwrap();
+        drop(snapshot);
+        // A rewrite would be pending, then running, then done.
+        for property in ["rocksdb.compaction-pending", "rocksdb.num-running-compactions"] {
+            assert_eq!(engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), property), Ok(Some(0)));
+        }
+        assert_eq!(files(), ingested);
     }
 
     #[test]

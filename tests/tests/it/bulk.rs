@@ -114,6 +114,30 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocks_follow_a_leadership_transfer() {
+    let cluster = Cluster::start_ready(3).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
+    copy(&client, "t", 1..=3_000).await.unwrap();
+    rows(&client, "COMMIT").await;
+    assert_eq!(rows(&client, "SELECT count(s) FROM t").await, "3000");
+    wait::until("every store has led the table, and has its block", Duration::from_secs(120), || async {
+        let (stores, regions) = (node.ctl(&["store", "list"])?, node.ctl(&["region", "list", "--table", "t"])?);
+        for other in cluster.nodes() {
+            if crate::metrics::scrape(other).await?["flaredb_column_block_bytes"] < 6e5 {
+                let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *other.address());
+                let store = store.map(|store| store["id"].to_string()).unwrap_or_default();
+                node.ctl(&["region", "transfer-leader", &regions[0]["id"].to_string(), &store])?;
+                anyhow::bail!("store {store} has no block");
+            }
+        }
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn analyze_builds_blocks_of_the_narrow_columns() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];

@@ -54,6 +54,7 @@ fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
         planted: bug.of_store(),
         tick: defaults.tick / 3,
         clock_drift: defaults.clock_drift / 3,
+        spare_pause: defaults.spare_pause / 3,
         log: SHORT_LOG,
         sync_every: SYNC_EVERY,
         ..defaults
