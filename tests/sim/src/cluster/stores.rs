@@ -47,14 +47,14 @@ impl Stores {
     }
 }
 
-/// Three times as fast as the defaults: more elections in the same time, and the same proportions.
+/// Three times as fast as the defaults: more elections in the same time, and about the same proportions.
 fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
     let defaults = StoreConfig::new(store_of(node), seed);
     StoreConfig {
         planted: bug.of_store(),
         tick: defaults.tick / 3,
         clock_drift: defaults.clock_drift / 3,
-        spare_pause: defaults.spare_pause / 3,
+        spare_pause: defaults.spare_pause / 4,
         log: SHORT_LOG,
         sync_every: SYNC_EVERY,
         ..defaults
