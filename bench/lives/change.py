@@ -16,8 +16,6 @@ QUIET_SECONDS = 0.4
 MOVES = 4
 MOVED_BYTES = 64 << 20
 ROW_BYTES = 1024
-# A transaction takes so much.
-FILLS = 8
 
 
 class Watch:
@@ -107,8 +105,8 @@ def move(cluster, bars):
     session.execute("CREATE TABLE heavy (id bigint PRIMARY KEY, v text) SPLIT INTO 1")
     tables.create(session, "light", ROWS)
     rows = MOVED_BYTES // ROW_BYTES
-    for part in range(0, rows, rows // FILLS):
-        tables.fill(session, "heavy", ((i, os.urandom(ROW_BYTES // 2).hex()) for i in range(part, part + rows // FILLS)))
+    # One bulk load, because the size of a region leaves out the memtable.
+    tables.fill(session, "heavy", ((i, os.urandom(ROW_BYTES // 2).hex()) for i in range(rows)))
     fourth = cluster.store(cluster.join())
     [region] = tables.regions_of(cluster, "heavy")
     wait_for("PD to know its size", 60, lambda: tables.regions_of(cluster, "heavy")[0]["bytes"] >= MOVED_BYTES * 0.9)
