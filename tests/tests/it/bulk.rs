@@ -105,7 +105,7 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     copy(&client, "t", 1..=63_000).await.unwrap();
     rows(&client, "COMMIT").await;
     let built = block_bytes().await;
-    assert!((8e5..2e6).contains(&built), "{built}");
+    assert!((5e5..8e5).contains(&built), "{built}");
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
     assert_eq!(block_bytes().await, built, "a new block would have only the column n");
@@ -120,7 +120,7 @@ async fn blocks_follow_a_leadership_transfer() {
     let client = node.connect().await.unwrap();
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=3_000).await.unwrap();
-    rows(&client, "COMMIT").await;
+    rows(&client, "COMMIT; SET flaredb.compute_by = columns").await;
     assert_eq!(rows(&client, "SELECT count(s) FROM t").await, "3000");
     wait::until("every store has led the table, and has its block", Duration::from_secs(120), || async {
         let (stores, regions) = (node.ctl(&["store", "list"])?, node.ctl(&["region", "list", "--table", "t"])?);
