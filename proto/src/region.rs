@@ -42,6 +42,17 @@ impl KeyRange {
         };
         (end.is_empty() || start < end).then_some(KeyRange { start, end })
     }
+    /// The parts between ascending `borders`. Borders outside of the range, or at its start, cut nothing.
+    pub fn cut_at<'a>(mut self, borders: impl IntoIterator<Item = &'a Bytes>) -> Vec<KeyRange> {
+        let mut parts = Vec::new();
+        for border in borders {
+            if *border > self.start && self.contains(border) {
+                parts.push(KeyRange::new(std::mem::replace(&mut self.start, border.clone()), border.clone()));
+            }
+        }
+        parts.push(self);
+        parts
+    }
 }
 
 /// Versions of a region's membership and borders. A request made under another epoch is answered with

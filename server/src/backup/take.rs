@@ -78,21 +78,10 @@ async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<By
     }
 }
 
-fn cut(mut range: KeyRange, borders: &BTreeSet<Bytes>) -> Vec<KeyRange> {
-    let mut pieces = Vec::new();
-    for border in borders {
-        if *border > range.start && range.contains(border) {
-            pieces.push(KeyRange::new(std::mem::replace(&mut range.start, border.clone()), border.clone()));
-        }
-    }
-    pieces.push(range);
-    pieces
-}
-
 impl Taking<'_> {
     async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
         let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
-        let pieces = stream::iter(begun.ranges.into_iter().flat_map(|range| cut(range.into(), borders)));
+        let pieces = stream::iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
         let mut files: Vec<FileEntry> =
             pieces.map(|piece| self.export(piece)).buffer_unordered(WORKERS).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));

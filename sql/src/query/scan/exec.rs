@@ -354,7 +354,7 @@ impl Share {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
                         // With a limit the first part has enough rows.
                         let borders = if self.limit.is_none() { &self.hints.borders[..] } else { &[] };
-                        Spans::Ranges(ranges.into_iter().flat_map(|range| cut_at(borders, range)).collect())
+                        Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
                     }
                     other => other,
                 };
@@ -433,17 +433,6 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
-fn cut_at(borders: &[Bytes], mut range: KeyRange) -> Vec<KeyRange> {
-    let mut parts = Vec::new();
-    for border in borders {
-        if *border > range.start && range.contains(border) {
-            parts.push(KeyRange::new(std::mem::replace(&mut range.start, border.clone()), border.clone()));
-        }
-    }
-    parts.push(range);
-    parts
-}
-
 /// The contiguous share of partition `at` of `of`, so that each partition's rows are in the key's order.
 /// Parts that touch are joined again, because a cut through a column block costs a copy.
 fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
@@ -460,7 +449,7 @@ mod tests {
     fn partitions_share_all_ranges_in_order() {
         let range = |start: u8, end: u8| KeyRange::new(vec![start], vec![end]);
         let borders = [1, 2, 3, 4, 6, 8].map(|key| Bytes::from(vec![key]));
-        let parts = Vec::from_iter([range(1, 5), range(7, 9)].into_iter().flat_map(|range| cut_at(&borders, range)));
+        let parts = Vec::from_iter([range(1, 5), range(7, 9)].into_iter().flat_map(|range| range.cut_at(&borders)));
         assert_eq!(parts.len(), 6);
         let shares = [0, 1].map(|at| own_share(&parts, at, 2));
         assert_eq!(shares, [vec![range(1, 4)], vec![range(4, 5), range(7, 9)]]);
