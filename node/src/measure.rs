@@ -10,6 +10,8 @@ use raftstore::{
     engine::{Engine, EngineError},
 };
 
+use crate::split_keys::{self, Outline};
+
 /// Regions measured at a time, those first that were not for longest: some milliseconds of work.
 const AT_A_TIME: usize = 16;
 /// Records looked at to know how large one is.
@@ -96,6 +98,10 @@ fn measure(store: &StoreHandle, engine: &dyn Engine, region: &Region) -> Result<
     Ok((bytes.max(seen), keys))
 }
 
+fn user_key(engine_key: &[u8]) -> &[u8] {
+    kv::codec::split_versioned(engine_key).map_or(engine_key, |(user, _)| user)
+}
+
 /// Hands versions of the range to `next` in key order (their user key, their bytes) while it wants more.
 /// Returns the first engine key that was not handed over.
 fn walk(
@@ -107,8 +113,7 @@ fn walk(
     let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
     let (mut more, mut wanted) = (cursor.seek_to_first()?, true);
     while more && wanted {
-        let key = kv::codec::split_versioned(cursor.key()).map_or(cursor.key(), |(user, _)| user);
-        wanted = next(key, (cursor.key().len() + cursor.value().len()) as u64);
+        wanted = next(user_key(cursor.key()), (cursor.key().len() + cursor.value().len()) as u64);
         more = cursor.next()?;
     }
     Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))
@@ -116,17 +121,121 @@ fn walk(
 
 /// Bytes of a page: some milliseconds of reading.
 const PAGE_BYTES: u64 = 1 << 20;
+/// Estimates between two pauses: some milliseconds too.
+const ESTIMATES_AT_A_TIME: usize = 16;
+/// A region with fewer bytes in files is read, because the memtable may hold most of its records.
+const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
+/// An estimated span has at most this share of a part.
+const SPANS_OF_A_PART: u64 = 32;
 
-/// Hands the first page of the range's versions to `next`. Returns the engine key at which the next page begins.
-pub fn page(
-    engine: &dyn Engine,
-    range: &KeyRange,
-    mut next: impl FnMut(&[u8], u64),
-) -> Result<Option<Bytes>, EngineError> {
-    let mut read = 0;
-    walk(engine, range, |key, bytes| {
-        next(key, bytes);
-        read += bytes;
-        read < PAGE_BYTES
-    })
+/// Makes a region's outline, a few milliseconds at a time.
+///
+/// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the number of records.
+pub struct Outliner {
+    /// Ranges of engine keys that the outline lacks, the lowest last.
+    rest: Vec<KeyRange>,
+    /// Bytes of an estimated span at most; `None` for a region that is read.
+    span_bytes: Option<u64>,
+    /// Whole once [`Outliner::advance`] has returned `false`.
+    pub outline: Outline,
+}
+
+impl Outliner {
+    /// For a split of `range` into `parts` parts.
+    pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
+        let bytes = engine.approximate_size(&range.start, &range.end)?;
+        let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
+        Ok(Outliner { rest: vec![range.clone()], span_bytes, outline: Outline::default() })
+    }
+
+    /// Returns whether more is left.
+    pub fn advance(&mut self, engine: &dyn Engine) -> Result<bool, EngineError> {
+        match self.span_bytes {
+            Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate(engine, most))?,
+            None => self.read_page(engine)?,
+        }
+        Ok(!self.rest.is_empty())
+    }
+
+    fn read_page(&mut self, engine: &dyn Engine) -> Result<(), EngineError> {
+        let (Some(range), mut read) = (self.rest.pop(), 0) else { return Ok(()) };
+        let next = walk(engine, &range, |key, bytes| {
+            self.outline.push(key, bytes);
+            read += bytes;
+            read < PAGE_BYTES
+        })?;
+        self.rest.extend(next.map(|start| KeyRange::new(start, range.end)));
+        Ok(())
+    }
+
+    fn estimate(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
+        let (Some(range), snapshot) = (self.rest.pop(), engine.snapshot()) else { return Ok(()) };
+        let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
+        if !cursor.seek_to_first()? {
+            return Ok(());
+        }
+        let first = cursor.key().to_vec();
+        let last = if cursor.seek_to_last()? { cursor.key() } else { &first[..] };
+        // Files may hold deleted records on both sides. Those do not count.
+        let bytes = engine.approximate_size(&first, &[last, &[0][..]].concat())?;
+        match split_keys::between(&first, last).filter(|_| bytes > most) {
+            Some(key) => self.rest.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)]),
+            None => self.outline.push(user_key(&first), bytes),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{Timestamp, keyspace};
+    use raftstore::engine::rocks::{RocksEngine, RocksOptions};
+
+    use super::*;
+
+    fn key(table: u32, row: u32) -> Vec<u8> {
+        [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
+    }
+
+    /// The cuts of tables with these numbers of rows, and how often the outliner has paused. A row has 1 KiB.
+    fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
+        // The values must not compress, and a block of a file has 16 of them.
+        let noise = Vec::from_iter(
+            std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)))
+                .map(|n| n.to_be_bytes()[0])
+                .take(64 << 10),
+        );
+        let rows = || tables.iter().flat_map(|(table, rows)| (0..*rows).map(|row| key(*table, row)));
+        let file = engine.sorted_file(&|put| {
+            let mut records = rows().zip(noise.chunks(1 << 10).cycle());
+            records.try_for_each(|(key, value)| put(&kv::codec::versioned(&key, Timestamp(7)), value))
+        });
+        engine.ingest_file(Cf::Data, file.unwrap()).unwrap();
+        let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
+        let (mut outliner, mut pauses) = (Outliner::new(&engine, &range, parts).unwrap(), 0);
+        while outliner.advance(&engine).unwrap() {
+            pauses += 1;
+        }
+        (outliner.outline.cuts(range, parts), pauses)
+    }
+
+    #[test]
+    fn a_small_region_is_read() {
+        let (cuts, pauses) = cuts(&[(100, 3_000)], 2);
+        assert!(key(100, 1_500) <= cuts[0] && cuts[0] <= key(100, 1_502), "{cuts:?}");
+        assert_eq!(pauses, 2);
+    }
+
+    #[test]
+    fn a_large_region_is_estimated() {
+        let (found, pauses) = cuts(&[(100, 60_000)], 3);
+        assert_eq!(found.len(), 2);
+        for (cut, row) in found.iter().zip([20_000, 40_000]) {
+            assert!(key(100, row - 1_000) < *cut && *cut < key(100, row + 1_000), "{cut:?}");
+        }
+        assert!(pauses < 30, "{pauses} pauses, and reading takes 60");
+        assert_eq!(cuts(&[(100, 9_000), (107, 11_000)], 2).0, [keyspace::table_prefix(1, 107)]);
+    }
 }

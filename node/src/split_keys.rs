@@ -1,6 +1,6 @@
 //! Where a region is cut. PURE.
 //!
-//! By size: a walk over its records hands every key with its bytes to an [`Outline`], which cuts into parts of like size. A
+//! By size: `measure::Outliner` hands keys with their bytes to an [`Outline`], which cuts into parts of like size. A
 //! border of a table or index is preferred when it is nearly as good:
 //!
 //! ```text
@@ -45,7 +45,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// The next record in key order.
+    /// The next record in key order, or the first key and the bytes of several.
     pub fn push(&mut self, key: &[u8], bytes: u64) {
         let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
         match self.spans.last_mut() {
@@ -61,6 +61,14 @@ impl Outline {
         self.spans.iter().all(|(key, bytes)| cutter.push(key, *bytes));
         cutter.finish()
     }
+}
+
+/// A key above `first` and up to `last`, halfway at the first byte that differs. `None` unless `first` is below `last`.
+pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
+    let at = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+    let high = *last.get(at).filter(|_| first < last)?;
+    let byte = first.get(at).map_or(high, |low| high - (high - low) / 2);
+    Some([&last[..at], &[byte][..]].concat().into())
 }
 
 /// Cuts a region into parts of like size.
@@ -261,6 +269,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn both_halves_have_a_key(
+            first in proptest::collection::vec(0..4u8, 0..4),
+            last in proptest::collection::vec(0..4u8, 0..4),
+        ) {
+            let divides = between(&first, &last).map(|key| first[..] < key[..] && key[..] <= last[..]);
+            prop_assert_eq!(divides, (first < last).then_some(true));
+        }
+
         #[test]
         fn cuts_are_in_order_inside_and_no_more_than_asked(
             sizes in proptest::collection::vec((0..3u32, 1..1_000u64), 0..200),

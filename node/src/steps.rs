@@ -15,22 +15,22 @@ use proto::{
         peer_change_step, region_step::Kind,
     },
 };
-use raftstore::{AdminError, NewRegion, PeerChange, StoreHandle, Target, engine::Engine};
+use raftstore::{
+    AdminError, NewRegion, PeerChange, StoreHandle, Target,
+    engine::{Engine, EngineError},
+};
 use tokio::sync::watch;
 
-use crate::{
-    load::LoadMeter,
-    measure,
-    split_keys::{self, Outline},
-    warm_up::WarmUp,
-};
+use crate::{load::LoadMeter, measure::Outliner, split_keys, warm_up::WarmUp};
 
 /// Failures that wait for a heartbeat. What is lost beyond, PD learns from its own deadline.
 const FAILURES_MAX: usize = 1_000;
 /// Steps under way. PD's own limits are far below.
 const STEPS_MAX: usize = 1_000;
-/// Between pages of a walk over a large region.
-const PAGE_PAUSE: Duration = Duration::from_millis(1);
+/// Between two steps of an [`Outliner`].
+const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
+/// A leadership transfer waits so long for the new leader's column blocks. Every other step for the region waits as well.
+const WARM_UP_AT_MOST: Duration = Duration::from_secs(5);
 
 /// A step that did not succeed.
 struct Failed {
@@ -144,14 +144,19 @@ impl Steps {
 
     async fn transfer_leader(&self, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
         let region = self.region(target)?;
+        let (to, has_blocks) = (StoreId(step.to_store), !self.service.blocks_in(&region.range).is_empty());
+        let warm_up = || Box::pin(Arc::clone(&self.warm_up).run(Arc::clone(&region), to));
+        if has_blocks && step.can_wait {
+            futures::future::select(warm_up(), self.clock.sleep(WARM_UP_AT_MOST)).await;
+        }
         let held = || refused("transactions hold row locks in the region");
-        let _quiesced = match step.spares_row_locks {
+        let _quiesced = match step.can_wait {
             true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(held)?),
             false => None,
         };
-        self.store.transfer_leader(target, StoreId(step.to_store)).await?;
-        if !self.service.blocks_in(&region.range).is_empty() {
-            self.spawn.spawn(Box::pin(Arc::clone(&self.warm_up).run(region.range.clone())));
+        self.store.transfer_leader(target, to).await?;
+        if has_blocks {
+            self.spawn.spawn(warm_up());
         }
         Ok(())
     }
@@ -174,17 +179,13 @@ impl Steps {
         Ok(())
     }
 
-    /// Walks over the region, with pauses.
     async fn keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, Failed> {
-        let (mut outline, mut rest) = (Outline::default(), region.range.clone());
-        loop {
-            let page = measure::page(&*self.engine, &rest, |key, bytes| outline.push(key, bytes));
-            match page.map_err(|error| refused(error.to_string()))? {
-                Some(key) => rest.start = key,
-                None => return Ok(outline.cuts(region.range.clone(), cuts + 1)),
-            }
-            self.clock.sleep(PAGE_PAUSE).await;
+        let failed = |error: EngineError| refused(error.to_string());
+        let mut outliner = Outliner::new(&*self.engine, &region.range, cuts + 1).map_err(failed)?;
+        while outliner.advance(&*self.engine).map_err(failed)? {
+            self.clock.sleep(OUTLINE_PAUSE).await;
         }
+        Ok(outliner.outline.cuts(region.range.clone(), cuts + 1))
     }
 }
 

@@ -6,7 +6,7 @@
 //!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
 //! ```
 //!
-//! The first scan of a range builds its blocks; `sql` sends such a scan after a bulk load and after ANALYZE, and `node` after a leadership transfer.
+//! The first scan of a range builds its blocks; `sql` sends such a scan after a bulk load and after ANALYZE, and `node` to a region's next leader.
 //! A scan that finds many changed keys folds them into a new block.
 //!
 //! Invariant: for a key that is not among the changed keys, the block has what every later snapshot has.

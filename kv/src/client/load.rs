@@ -1,17 +1,20 @@
 //! Bulk loads: sorted runs are written without a transaction, into ranges that no other client reads or writes yet.
 
+use std::{sync::Arc, time::Duration};
+
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, channel::oneshot, future::BoxFuture, stream};
 use proto::{
-    KeyRange, Timestamp,
-    wire::{LoadRequest, kv_request::Body, kv_response},
+    KeyRange, Region, StoreId, Timestamp,
+    wire::{LoadRequest, ScanRequest, kv_request::Body, kv_response, region_error},
 };
 
 use crate::{Error, Rows, Run, error::Refusal};
 
 use super::{
-    Client, ScanOptions,
+    Client, Route, ScanOptions,
     backoff::Backoff,
+    near::Source,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
 };
@@ -65,6 +68,35 @@ impl Client {
             while scan.next_page().await?.is_some() {}
             Ok(())
         })
+    }
+
+    /// Has the replica of `region` on `store` build the column blocks of `range`. The replica need not lead. A lock ends the work early.
+    pub async fn build_blocks_on(
+        &self,
+        store: StoreId,
+        region: &Arc<Region>,
+        mut range: KeyRange,
+        pushdown: Bytes,
+    ) -> Result<(), Error> {
+        let (mut backoff, deadline) = (Backoff::ROUTING, self.deadline());
+        let route = Route { region: Arc::clone(region), store, known_leader: false };
+        let read_ts = self.timestamp().await?.0;
+        loop {
+            let (part, pushdown) = (Some((&range).into()), pushdown.clone());
+            let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
+            let request = self.request(&route, Body::Scan(scan), self.remaining(deadline), Source::Nearest);
+            let reply = self.inner.rpc.call(store, request).await;
+            let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
+            match (response.region_error, response.body) {
+                // The followers of a new region have no closed timestamp yet.
+                (Some(error), _) if matches!(error.kind, Some(region_error::Kind::NotLeader(_))) => {
+                    self.pause(&mut backoff, Duration::ZERO, deadline, &error.message).await?;
+                }
+                (Some(error), _) => return Err(Error::Unavailable(error.to_string())),
+                (None, Some(kv_response::Body::Scan(page))) if page.more => range.start = page.resume_key,
+                (None, _) => return Ok(()),
+            }
+        }
     }
 
     fn in_background(

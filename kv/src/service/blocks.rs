@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::{KeyRange, Timestamp, wire::ScanRequest};
+use proto::{
+    KeyRange, Timestamp,
+    wire::{RegionError, ScanRequest},
+};
 use raftstore::RegionSnapshot;
 
 use super::{
@@ -36,6 +39,30 @@ impl Call<'_> {
         let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
             .then(|| Watch { cache, id: cache.lock().watch(range) })
+    }
+
+    /// Builds the block at the start of `range`, if memory is spare. The reply has no rows, so any replica may answer, however far it is.
+    pub(super) async fn build_block(&self, range: &KeyRange, request: &ScanRequest) -> Result<Reply, RegionError> {
+        let read_ts = Timestamp(request.read_ts);
+        if !self.inner.caches.blocks.lock().has_spare_room() {
+            return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
+        }
+        if let Err(refused) = self.check_timestamp(read_ts).await? {
+            return Ok(scan_refused(refused));
+        }
+        let watch = self.watch(range, request);
+        let of_any = self.any_replica.then(|| self.inner.store.past_snapshot(&self.target, Timestamp::ZERO));
+        let snapshot = match of_any.flatten() {
+            Some(snapshot) => snapshot,
+            None => self.snapshot().await?,
+        };
+        if !snapshot.region.range.covers(range) {
+            return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
+        }
+        if let Err(refused) = self.check_age(read_ts).await? {
+            return Ok(scan_refused(refused));
+        }
+        Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
     /// The first page of `range`: from a block where `watch` allows that, otherwise from the row store.

@@ -109,9 +109,11 @@ impl Call<'_> {
     pub(super) async fn scan(&self, request: ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let range: KeyRange = request.range.clone().unwrap_or_default().into();
-        let only_builds = request.keys_only && !request.pushdown.is_empty();
-        if range.is_empty() || (only_builds && !self.inner.caches.blocks.lock().has_spare_room()) {
+        if range.is_empty() {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
+        }
+        if request.keys_only && !request.pushdown.is_empty() {
+            return self.build_block(&range, &request).await;
         }
         if self.any_replica
             && let Some(reply) = self.scan_past(&range, &request).await?
@@ -133,8 +135,7 @@ impl Call<'_> {
         if request.pushdown.is_empty() && !request.reverse && request.changed_after == 0 {
             return Ok(self.page_through_cache(&snapshot, &range, &request));
         }
-        let page = self.page_through_blocks(watch, &snapshot, &range, &request);
-        Ok(Reply { chunk: page.chunk.filter(|_| !only_builds), ..page })
+        Ok(self.page_through_blocks(watch, &snapshot, &range, &request))
     }
 
     fn page_through_cache(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {

@@ -48,8 +48,8 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
     use region_step::Kind;
     let kind = match op.plan.steps.get(index)? {
         Step::TransferLeader { to } => {
-            let spares_row_locks = op.plan.kind == super::Kind::Improve && op.plan.steps.len() == 1;
-            Kind::TransferLeader(TransferLeaderStep { to_store: to.0, spares_row_locks })
+            let can_wait = op.plan.kind == super::Kind::Improve && op.plan.steps.len() == 1;
+            Kind::TransferLeader(TransferLeaderStep { to_store: to.0, can_wait })
         }
         Step::Split { by, ids } => {
             let ids = ids.iter().map(|child| wire::NewRegionIds {

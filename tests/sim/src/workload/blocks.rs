@@ -1,6 +1,6 @@
 //! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks, and through the row cache.
 //!
-//! Some snapshots are follower reads. A third scan wants only the newest rows, so statistics skip blocks.
+//! Some snapshots are follower reads. A third scan wants only the newest rows, so statistics skip blocks. Followers also build blocks ahead.
 //!
 //! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
 
@@ -141,6 +141,15 @@ async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Err
     txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
 }
 
+/// Any replica builds blocks at the present time, as before a leadership transfer.
+async fn warm_up(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+    for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
+        let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;
+        client.build_blocks_on(store, &route.region, route.part, WHOLE_ROWS).await?;
+    }
+    Ok("replicas warmed up")
+}
+
 async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
     let mut txn = client.begin().await?;
     if seat.rng.random_bool(0.25) {
@@ -211,6 +220,7 @@ impl Workload<kv::Client> for Blocks {
                 let done = match seat.rng.random_range(0..20) {
                     0..11 => write(&client, &mut seat).await,
                     11 => self.load(&client, &seat).await,
+                    12 => warm_up(&client, &mut seat).await,
                     _ => compare(&client, &mut seat).await,
                 };
                 seat.world.count(done.unwrap_or("operations refused"), 1);

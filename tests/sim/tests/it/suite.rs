@@ -139,7 +139,17 @@ fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
 
 #[test]
 fn column_blocks_agree_with_the_row_store_and_loads_survive() {
-    suite(Kind::Blocks, &["elections", "rows changed", "snapshots read twice", "files ingested", "versions collected"]);
+    suite(
+        Kind::Blocks,
+        &[
+            "elections",
+            "rows changed",
+            "snapshots read twice",
+            "replicas warmed up",
+            "files ingested",
+            "versions collected",
+        ],
+    );
 }
 
 #[test]
