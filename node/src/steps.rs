@@ -29,8 +29,6 @@ const FAILURES_MAX: usize = 1_000;
 const STEPS_MAX: usize = 1_000;
 /// Between two steps of an [`Outliner`].
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
-/// A leadership transfer waits so long for the new leader's column blocks. Every other step for the region waits as well.
-const WARM_UP_AT_MOST: Duration = Duration::from_secs(5);
 
 /// A step that did not succeed.
 struct Failed {
@@ -74,7 +72,8 @@ impl Steps {
         spawn: Arc<dyn Spawn>,
     ) -> Arc<Steps> {
         let (running, failures) = (Mutex::default(), Mutex::default());
-        let (warm_up, ended) = (WarmUp::new(service.clone(), client, clock.clone()), watch::Sender::new(0));
+        let (warm_up, ended) =
+            (WarmUp::new(service.clone(), client, clock.clone(), spawn.clone()), watch::Sender::new(0));
         Arc::new(Steps { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
     }
 
@@ -126,7 +125,7 @@ impl Steps {
                 let changes: Result<Vec<_>, _> = change.changes.into_iter().map(peer_change).collect();
                 self.store.change_peers(&target, changes?).await?;
             }
-            Some(Kind::TransferLeader(transfer)) => self.transfer_leader(&target, transfer).await?,
+            Some(Kind::TransferLeader(transfer)) => self.transfer_leader(step.operator_id, &target, transfer).await?,
             Some(Kind::Split(split)) => self.split(&target, split).await?,
             Some(Kind::Merge(merge)) => {
                 let into = merge.into.map(Region::try_from).ok_or_else(|| refused("a merge without its target"))?;
@@ -142,12 +141,10 @@ impl Steps {
         status.map(|r| r.view.region.clone()).ok_or_else(|| refused("the region is not here"))
     }
 
-    async fn transfer_leader(&self, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
-        let region = self.region(target)?;
-        let (to, has_blocks) = (StoreId(step.to_store), !self.service.blocks_in(&region.range).is_empty());
-        let warm_up = || Box::pin(Arc::clone(&self.warm_up).run(Arc::clone(&region), to));
-        if has_blocks && step.can_wait {
-            futures::future::select(warm_up(), self.clock.sleep(WARM_UP_AT_MOST)).await;
+    async fn transfer_leader(&self, operator: u64, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
+        let (region, to) = (self.region(target)?, StoreId(step.to_store));
+        if step.can_wait && self.warm_up.holds_back(operator, &region, to) {
+            return Ok(());
         }
         let held = || refused("transactions hold row locks in the region");
         let _quiesced = match step.can_wait {
@@ -155,9 +152,7 @@ impl Steps {
             false => None,
         };
         self.store.transfer_leader(target, to).await?;
-        if has_blocks {
-            self.spawn.spawn(warm_up());
-        }
+        self.warm_up.begin(operator, &region, to);
         Ok(())
     }
 

@@ -1,36 +1,75 @@
 //! Column blocks go ahead of a leadership transfer: the old leader has the new one build the blocks that it has itself.
 //!
 //! Otherwise each transfer by PD would make the next scan of the region as slow as a first one.
+//! The leader passes over a transfer while its warm-up runs, and PD repeats the step. So a cancelled operator moves no leadership.
 //! A transfer that can't wait is followed by its warm-up.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use kv::{Client, Clock, Service};
+use kv::{Client, Clock, Service, Spawn};
+use parking_lot::Mutex;
 use proto::{Region, StoreId};
+use raftstore::Instant;
+
+/// A transfer waits so long at most. The eviction of a leader waits for its operator.
+const WAIT_AT_MOST: Duration = Duration::from_secs(5);
+/// PD has ended an operator of this age.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// One node's warm-ups. They run one at a time, and take half a core at most.
 pub struct WarmUp {
     service: Service,
     client: Client,
     clock: Arc<dyn Clock>,
+    spawn: Arc<dyn Spawn>,
     turn: tokio::sync::Mutex<()>,
+    /// By operator: when its warm-up began, and whether that has ended.
+    ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
 
 impl WarmUp {
     /// For the blocks of `service`.
-    pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(WarmUp { service, client, clock, turn: tokio::sync::Mutex::default() })
+    pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
+        Arc::new(WarmUp { service, client, clock, spawn, turn: tokio::sync::Mutex::default(), ahead: Mutex::default() })
     }
 
-    /// Has the replica on `store` build its missing blocks, as far as its memory is free. Ends at the first failure.
-    pub async fn run(self: Arc<Self>, region: Arc<Region>, store: StoreId) {
+    /// Whether the operator's transfer to `store` has to wait. The first call begins the warm-up.
+    pub fn holds_back(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) -> bool {
+        if self.service.blocks_in(&region.range).is_empty() {
+            return false;
+        }
+        let (now, mut ahead) = (self.clock.now(), self.ahead.lock());
+        ahead.retain(|_, (begun, _)| now.since(*begun) < FORGOTTEN_AFTER);
+        if let Some((begun, has_ended)) = ahead.get(&operator) {
+            return !has_ended && now.since(*begun) < WAIT_AT_MOST;
+        }
+        ahead.insert(operator, (now, false));
+        drop(ahead);
+        self.begin(operator, region, store);
+        true
+    }
+
+    /// Has the replica on `store` build its missing blocks in the background, as far as its memory is free.
+    pub fn begin(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) {
+        if self.service.blocks_in(&region.range).is_empty() {
+            return;
+        }
+        let (this, region) = (Arc::clone(self), Arc::clone(region));
+        self.spawn.spawn(Box::pin(async move {
+            if let Err(error) = this.run(&region, store).await {
+                tracing::debug!(%error, "a new leader did not build its column blocks");
+            }
+            this.ahead.lock().entry(operator).and_modify(|(_, has_ended)| *has_ended = true);
+        }));
+    }
+
+    async fn run(&self, region: &Arc<Region>, store: StoreId) -> Result<(), kv::Error> {
         let _turn = self.turn.lock().await;
         for (range, pushdown) in self.service.blocks_in(&region.range) {
             let begun = self.clock.now();
-            if let Err(error) = self.client.build_blocks_on(store, &region, range, pushdown).await {
-                return tracing::debug!(%error, "a new leader did not build its column blocks");
-            }
+            self.client.build_blocks_on(store, region, range, pushdown).await?;
             self.clock.sleep(self.clock.now().since(begun)).await;
         }
+        Ok(())
     }
 }
