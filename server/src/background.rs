@@ -4,17 +4,16 @@ use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Linux gives such a thread a seventieth of the time of an ordinary one, while both want a core. `SCHED_IDLE` would starve it.
-const NICENESS: i32 = 19;
+/// Linux gives such a thread a thirtieth of the time of an ordinary one, while both want a core.
+const NICENESS: i32 = 15;
 
-/// One runtime for the process, with threads for half of the cores. Whatever its priority, a running thread delays those that wake on its core.
+/// One runtime for the process, with a thread for each core.
 pub fn runtime() -> std::io::Result<Handle> {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime.handle().clone());
     }
     let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(std::thread::available_parallelism()?.get().div_ceil(2));
     builder.enable_all().thread_name("background").thread_stack_size(sql::THREAD_STACK_BYTES);
     // Other systems would lower the priority of the whole process.
     if cfg!(target_os = "linux") {
