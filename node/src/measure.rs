@@ -1,4 +1,5 @@
 //! How large are the regions led here? Measured a few at a time, so that a store with many regions does not stall over it.
+//! Where a region's bytes lie, for a split by size: [`Outliner`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -168,7 +168,7 @@ impl StoreHandle {
     }
 
     /// A view of a replica that need not lead, in which all is that can ever be visible at `at`; `None` when this replica is
-    /// not that far, or is not known to be. Not for anything later than `at`.
+    /// not that far, or is not known to be. The view may lack what is visible later than `at`.
     pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view.load_full();
