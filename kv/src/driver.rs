@@ -137,8 +137,8 @@ pub trait StoreScan: Send + Sync + 'static {
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Memory of a chunk, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
-    /// For the wire.
-    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String>;
+    /// For the wire. `fragment` is `ScanRequest.fragment`: the result may be what it makes of the chunk.
+    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String>;
     /// From the wire.
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
 }

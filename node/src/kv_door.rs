@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use kv::{Clock, Reply, Rpc, RpcError, Service, StoreScan};
 use proto::{
     ClusterId, PROTOCOL_VERSION, StoreId,
-    wire::{KvRequest, KvResponse, RegionError, kv_response::Body},
+    wire::{KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
 };
 
 use crate::{
@@ -49,9 +50,14 @@ impl KvDoor {
             return refused(RegionError { kind: None, message });
         }
         let counted = Counted::of(&request);
+        let fragment = match &request.body {
+            Some(Asked::Scan(scan)) => scan.fragment.clone(),
+            _ => Bytes::new(),
+        };
         let Reply { mut response, chunk } = self.service.call(request).await;
         if let (Some(chunk), Some(Body::Scan(page))) = (chunk, &mut response.body) {
-            let encoded = self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk));
+            let encoded =
+                self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk, &fragment));
             match encoded {
                 Ok(bytes) => page.chunk = bytes,
                 Err(e) => {

@@ -99,7 +99,10 @@ impl Counted {
         let (write, first, is_short) = match body {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            Asked::Scan(r) => (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty()),
+            // Long scans, such as those of ANALYZE and of backups, choose their page's size.
+            Asked::Scan(r) => {
+                (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
+            }
             Asked::Prewrite(r) => (true, r.mutations.first().map(|m| &m.key), r.spill == 0),
             Asked::Commit(r) => (true, r.keys.first(), false),
             _ => return None,

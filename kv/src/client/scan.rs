@@ -37,6 +37,8 @@ pub struct ScanOptions {
     pub pushdown: Option<Bytes>,
     /// With a push-down: the caller drops rows with a value outside of any of these, so pages may lack such rows.
     pub wanted: Vec<proto::wire::Interval>,
+    /// With a push-down: operators that another node's store may run on a chunk before it sends it. See [`StoreScan::encode`](crate::StoreScan::encode).
+    pub fragment: Bytes,
     /// Bytes of a page, roughly; 0: the store's own measure.
     pub page_bytes: u64,
 }
@@ -152,6 +154,7 @@ impl Scan {
             keys_only: self.options.keys_only,
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             wanted: self.options.wanted.clone(),
+            fragment: self.options.fragment.clone(),
             own: self.spills.own(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,

@@ -30,7 +30,10 @@ use datafusion::{
 };
 use tokio::runtime::Handle;
 
-use super::{binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, values::ValuesPlanner};
+use super::{
+    binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment,
+    values::ValuesPlanner,
+};
 
 /// Partitions of a scan over several regions. More than the cores of a small node, since a partition mostly waits for stores.
 pub const TARGET_PARTITIONS: usize = 4;
@@ -180,6 +183,11 @@ pub fn options() -> ConfigOptions {
     options
 }
 
+/// The settings as physical expressions keep them.
+pub fn config() -> Arc<ConfigOptions> {
+    Arc::clone(ENGINE.state.config_options())
+}
+
 /// A file within [`Limits::disk_bytes`], which is removed when it is dropped.
 pub fn temporary_file() -> Result<Arc<dyn SpillFile>> {
     ENGINE.runtime.disk_manager.create_tmp_file("a bulk load")
@@ -236,7 +244,7 @@ pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<
         Arc::new(OrderedPlanner),
         Arc::new(RowsPlanner),
     ]);
-    planner.create_physical_plan(plan, &state).await
+    fragment::push_down(planner.create_physical_plan(plan, &state).await?)
 }
 
 /// Compiles one expression over rows of `schema`; its holes read from `slot`.

@@ -90,7 +90,7 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
         Some(values)
     };
     let columns = positions.iter().map(column).collect::<Option<_>>()?;
-    let options = RecordBatchOptions::new().with_row_count(Some(statistics.sample.rows().count()));
+    let options = RecordBatchOptions::new().with_row_count(Some(statistics.drawn));
     RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
 }
 

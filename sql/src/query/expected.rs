@@ -58,7 +58,7 @@ impl Estimates {
             .or_insert(rows);
     }
 
-    /// The rows that a node is expected to give.
+    /// The rows that a node is expected to give; of a scan, the rows that it reads.
     pub fn of(&self, node: &Arc<dyn ExecutionPlan>) -> Option<f64> {
         let is_range = node.downcast_ref::<RegionScan>().is_some_and(|scan| !scan.bounds().is_all());
         let kind = if is_range { Some("Range") } else { KINDS.into_iter().find(|kind| node.name().contains(kind)) };
@@ -66,6 +66,9 @@ impl Estimates {
             (Some(kind), _) => (*self.0.get(&(kind, tables_below(node)))?)?,
             (None, all @ [_, _, ..]) if node.name() == "UnionExec" => {
                 all.iter().map(|child| self.of(child)).sum::<Option<f64>>()?
+            }
+            (None, [scan]) if scan.downcast_ref().is_some_and(RegionScan::aggregates) => {
+                (*self.0.get(&("Aggregate", tables_below(node)))?)?
             }
             (None, children) => self.of(children.first()?)?,
         };

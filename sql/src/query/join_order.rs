@@ -38,7 +38,26 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     {
         return Ok(Transformed::yes(ordered));
     }
-    plan.map_subqueries(order)?.transform_data(|plan| plan.map_children(order))?.transform_data(smaller_left)
+    plan.map_subqueries(order)?
+        .transform_data(|plan| plan.map_children(order))?
+        .transform_data(smaller_left)?
+        .map_data(merged)
+}
+
+/// Two projections as one, where the lower one only picks columns. Each projection costs the physical planner as much as a join.
+fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
+    if let LogicalPlan::Projection(upper) = &plan
+        && let LogicalPlan::Projection(lower) = &*upper.input
+        && lower.expr.iter().all(|expr| matches!(expr, Expr::Column(_)))
+    {
+        return Projection::try_new_with_schema(
+            upper.expr.clone(),
+            Arc::clone(&lower.input),
+            Arc::clone(&upper.schema),
+        )
+        .map(LogicalPlan::Projection);
+    }
+    Ok(plan)
 }
 
 /// For joins that cannot move: outer joins, semi-joins and anti-joins.
@@ -61,7 +80,13 @@ fn smaller_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 fn project(plan: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
-    Projection::try_new(columns.into_iter().map(Expr::Column).collect(), Arc::new(plan)).map(LogicalPlan::Projection)
+    if plan.schema().columns() == columns {
+        return Ok(plan);
+    }
+    merged(LogicalPlan::Projection(Projection::try_new(
+        columns.into_iter().map(Expr::Column).collect(),
+        Arc::new(plan),
+    )?))
 }
 
 fn reads_only(expr: &Expr, schemas: &[&DFSchema]) -> bool {

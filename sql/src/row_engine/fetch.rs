@@ -36,6 +36,7 @@ use crate::{
     counters::Counter,
     query::scan::by_index::may_be_gone,
     reader::Reader,
+    statistics::Statistics,
 };
 
 /// Rows of the first page of an ordered read. A table with fewer rows is never sieved.
@@ -171,6 +172,8 @@ pub(super) struct Fetch<'a> {
     pub wanted: &'a Wanted<'a>,
     pub reader: &'a Reader,
     pub budget: Budget,
+    /// With these, a read of a whole table fails at once where the table is known to exceed the budget.
+    pub statistics: Option<&'a Statistics>,
     /// Bytes of rows that the statement may still hold.
     pub left: usize,
 }
@@ -211,11 +214,19 @@ impl Fetch<'_> {
         } else if let Some((path, reverse)) = ordered {
             self.count(&path, &mut fetched);
             self.leading(&path, reverse, &mut fetched).await?;
+        } else if !primary.narrows() && self.is_known_large() {
+            return Err(too_large(table));
         } else {
             self.count(&primary, &mut fetched);
             self.ranges(primary, &mut fetched).await?;
         }
         Ok((fetched, self.left))
+    }
+
+    fn is_known_large(&self) -> bool {
+        let bytes = self.statistics.and_then(|known| known.known_bytes(self.wanted.table.storage_id));
+        // The budget counts decoded rows, which may be smaller than stored ones.
+        bytes.is_some_and(|bytes| bytes > 4 * self.budget.bytes() as u64)
     }
 
     /// Counts a scan of the path's index or table, and notes it for EXPLAIN.

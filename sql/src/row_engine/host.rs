@@ -142,6 +142,8 @@ pub trait Caller: Loads {
     fn answer<'a>(&'a mut self, ask: Ask) -> BoxFuture<'a, ()>;
     /// The cursors that functions have opened.
     fn cursors(&self) -> SharedCursors;
+    /// The gateway's statistics.
+    fn statistics(&self) -> Arc<crate::statistics::Statistics>;
     /// The rows of a system table about the session; `None` for another table.
     fn system_table(&self, name: &str) -> SqlResult<Option<SystemTable>>;
 }

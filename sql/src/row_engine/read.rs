@@ -31,6 +31,7 @@ use crate::{
     dml::special_indexes,
     query::profile::ROW_ENGINE,
     reader::Reader,
+    statistics::Statistics,
 };
 
 /// Most values by which a first attempt looks for rows. With more, a join over columns is faster.
@@ -59,6 +60,8 @@ pub(super) struct Input<'a> {
     pub run: &'a pg::Run,
     pub reader: &'a Reader,
     pub budget: Budget,
+    /// See [`Fetch::statistics`].
+    pub statistics: Option<&'a Statistics>,
     /// The keys of rows that do not count: SKIP LOCKED. `None`: no read may stop early.
     pub skipped: Option<&'a HashSet<Bytes>>,
 }
@@ -230,10 +233,10 @@ impl Reading<'_> {
         if read.is_whole {
             return Ok(read.rows.keys().filter(|_| is_source).cloned().collect());
         }
-        let Input { reader, budget, .. } = self.input;
+        let Input { reader, budget, statistics, .. } = self.input;
         let profile = reader.profile().map(|profile| (profile, profile.begin()));
         let counted = profile.as_ref().map(|(_, read)| reader.counting(&read.trips));
-        let fetch = Fetch { wanted, reader: counted.as_ref().unwrap_or(reader), budget, left: self.left };
+        let fetch = Fetch { wanted, reader: counted.as_ref().unwrap_or(reader), budget, statistics, left: self.left };
         let (fetched, left) = fetch.rows().await?;
         if let Some((profile, begun)) = profile {
             profile.read(line(wanted.table, fetched.by.as_deref()), fetched.rows.len(), begun);

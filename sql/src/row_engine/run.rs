@@ -47,6 +47,7 @@ use crate::{
     memory,
     query::binder,
     session::Backend,
+    statistics::Statistics,
     work::Work,
 };
 
@@ -139,6 +140,7 @@ pub(super) struct Run<'s> {
     shared: Arc<pg::Run>,
     stopped: Arc<AtomicBool>,
     budget: Budget,
+    statistics: Arc<Statistics>,
     /// Where the rows of a write come from, if not from the tables in memory.
     pub columns: Option<binder::Plan>,
     /// Keys of rows that it may not lock: SKIP LOCKED.
@@ -200,6 +202,7 @@ impl<'s> Run<'s> {
             may_commit: plan.told.tag.is_some() && !work.eager,
         };
         let shared = Arc::new(pg::Run { parameters, facts, host: Box::new(host), written: Vec::new() });
+        let statistics = caller.statistics();
         let (plan, asks) = (Arc::clone(plan), tokio::sync::Mutex::new((asks, caller)));
         Ok(Run {
             plan,
@@ -207,6 +210,7 @@ impl<'s> Run<'s> {
             shared,
             stopped,
             budget,
+            statistics,
             columns: None,
             left_out: Mutex::default(),
             queue: Mutex::default(),
@@ -307,8 +311,11 @@ impl<'s> Run<'s> {
         }
         let (probed, left_out) = (self.probed().await?, self.left_out.lock().clone());
         let (plan, reader, skipped) = (&*self.plan, &work.reader, Some(&left_out));
-        let mut found =
-            read::tables(Input { plan, run: &self.shared, reader, budget: self.budget, skipped }, &probed).await?;
+        // Statistics may be old, so they end only an attempt that can still be repeated.
+        let may_repeat = self.budget == Budget::First && self.at == 0 && plan.told.tag.is_none();
+        let statistics = may_repeat.then_some(&*self.statistics);
+        let input = Input { plan, run: &self.shared, reader, budget: self.budget, statistics, skipped };
+        let mut found = read::tables(input, &probed).await?;
         if !left_out.is_empty() {
             found.values_mut().for_each(|rows| rows.retain(|row| !left_out.contains(&row.key)));
         }

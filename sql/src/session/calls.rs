@@ -31,6 +31,9 @@ impl Caller for Session {
     fn cursors(&self) -> pg::refcursors::SharedCursors {
         self.transaction.cursors.clone()
     }
+    fn statistics(&self) -> Arc<crate::statistics::Statistics> {
+        Arc::clone(self.gateway.statistics())
+    }
     fn system_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
         self.own_table(name)
     }

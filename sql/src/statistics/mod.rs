@@ -79,8 +79,10 @@ pub struct TableStatistics {
     pub summary: Summary,
     /// Stored rows, each drawn with the same chance.
     pub sample: Run,
+    /// Rows of the sample.
+    pub drawn: usize,
     /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
-    pub borders: Arc<[Bytes]>,
+    pub borders: Vec<Bytes>,
     /// The columns of the sample that a planner has decoded, by their ids and types.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
 }
@@ -90,7 +92,7 @@ impl TableStatistics {
         let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
         let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
         let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
-        TableStatistics { summary, sample, borders, decoded: Mutex::default() }
+        TableStatistics { summary, sample, drawn, borders, decoded: Mutex::default() }
     }
 }
 
@@ -155,6 +157,11 @@ impl Statistics {
             wanted: Notify::new(),
             large: Mutex::default(),
         }
+    }
+
+    /// The bytes of a table at its last analysis, if this gateway has read that. Reads nothing.
+    pub(crate) fn known_bytes(&self, storage_id: u32) -> Option<u64> {
+        Some(self.cached.lock().peek(&storage_id)?.1.as_ref()?.summary.bytes)
     }
 
     /// A statement with these scans has read many rows lately.

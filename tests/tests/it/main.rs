@@ -6,6 +6,7 @@ mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
 mod drivers;
+mod fragments;
 mod gc;
 mod health;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

@@ -45,8 +45,7 @@ pub fn call(op: Operator, left: Expr, right: Expr, left_type: &DataType, right_t
         _ => cast(expr, to.clone()),
     };
     let arguments = vec![to(left, left_type, &to_left), to(right, right_type, &to_right)];
-    let function = Arithmetic { op, signature: Signature::any(2, Volatility::Immutable) };
-    Ok(ScalarUDF::new_from_impl(function).call(arguments))
+    Ok(Arithmetic::function(op).call(arguments))
 }
 
 /// What two numeric types are cast to before they meet.
@@ -124,6 +123,16 @@ fn result_scale(op: Operator, left: i8, right: i8) -> i8 {
 }
 
 impl Arithmetic {
+    /// The function of one of `+ - * / %`.
+    pub fn function(op: Operator) -> ScalarUDF {
+        ScalarUDF::new_from_impl(Arithmetic { op, signature: Signature::any(2, Volatility::Immutable) })
+    }
+
+    /// Its operator.
+    pub fn operator(&self) -> Operator {
+        self.op
+    }
+
     fn compute(&self, left: &dyn ArrowDatum, right: &dyn ArrowDatum, result_type: &DataType) -> Result<ArrayRef> {
         match result_type {
             DataType::Decimal128(_, scale) => decimal(self.op, left, right, *scale),

@@ -21,7 +21,7 @@ use pg::{
 use super::{
     Binder, column, function,
     held::{Held, field, form_of},
-    planned, refused,
+    planned, refused, stem,
 };
 use crate::{
     codec::{TableCodec, locator},
@@ -168,16 +168,16 @@ impl Binder<'_> {
 
     /// A table with all its columns.
     fn table(&mut self, table: &Table) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
-        let provider = RegionTable::new(Arc::clone(table), self.context.statistics.get(&table.storage_id).cloned());
+        let names = Vec::from_iter(table.columns.iter().map(|column| self.name(stem(&column.name))));
+        let provider =
+            RegionTable::new(Arc::clone(table), &names, self.context.statistics.get(&table.storage_id).cloned());
         // A scalar subquery that names the whole key becomes a join.
         let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
         let provider = provider_as_source(Arc::new(if is_in_expression { provider.with_key() } else { provider }));
         let scan = LogicalPlanBuilder::scan(TableReference::bare("t"), provider, None).map_err(planned)?;
-        let held = |known: &ColumnDescriptor| {
-            let expr = Df::Column(datafusion::common::Column::from_name(&known.name));
-            Held { expr, form: known.column_type }
-        };
-        self.projected(scan, table.columns.iter().map(held).collect())
+        let held = |(column, known): (_, &ColumnDescriptor)| Held { expr: Df::Column(column), form: known.column_type };
+        let columns = scan.schema().columns().into_iter().zip(&table.columns).map(held).collect();
+        Ok((scan, columns))
     }
 
     fn values(

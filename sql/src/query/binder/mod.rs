@@ -41,6 +41,7 @@ mod subquery;
 mod window;
 mod write;
 
+pub use arithmetic::Arithmetic;
 pub use function::{rows_of, value_at};
 pub use locks::{LockedTable, RowLocks, mode};
 pub use rows::RowsPlanner;
@@ -249,6 +250,11 @@ struct Level {
     in_from: bool,
 }
 
+/// What the names for values of a column begin with. Only [`Binder::name`] writes `#`.
+fn stem(name: &str) -> &str {
+    name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
+}
+
 /// A plan and its columns.
 struct Bound {
     plan: LogicalPlan,
@@ -278,15 +284,12 @@ impl<'a> Binder<'a> {
     /// A new name for the values of an expression, by which EXPLAIN can be read.
     fn name_for(&mut self, expr: &Df) -> String {
         let like = match expr {
-            Df::Column(column) | Df::OuterReferenceColumn(_, column) => {
-                column.name.split('#').next().unwrap_or_default()
-            }
+            Df::Column(column) | Df::OuterReferenceColumn(_, column) => &column.name,
             Df::ScalarFunction(call) => call.func.name(),
             Df::Cast(cast) => return self.name_for(&cast.expr),
             _ => "",
         };
-        let like = if like.is_empty() { "value" } else { like }.to_owned();
-        self.name(&like)
+        self.name(stem(like))
     }
 
     fn level(&mut self) -> &mut Level {

@@ -8,7 +8,11 @@ use std::{
     },
 };
 
-use arrow::{array::RecordBatch, compute::SortOptions, datatypes::SchemaRef};
+use arrow::{
+    array::{RecordBatch, RecordBatchOptions},
+    compute::SortOptions,
+    datatypes::SchemaRef,
+};
 use bytes::Bytes;
 use catalog::{Table, descriptor::IndexDescriptor, error::SqlError, system::oids, types::PgType};
 use dashmap::DashMap;
@@ -31,8 +35,10 @@ use proto::KeyRange;
 use tokio::sync::OnceCell;
 
 use super::{
+    RegionTable,
     access::Chosen,
     bounds::{Compiled, Spans},
+    fragment::{self, Fragment, aggregated},
     intervals::Conditions,
     rows::RowShape,
     store::ScanSpec,
@@ -43,10 +49,13 @@ use crate::{
     counters::Counter,
     query::{engine, failure::external, run::Slot},
     session::Backend,
+    statistics::TableStatistics,
 };
 
 /// Points fetched in one request; a batch of rows comes of each.
 const POINTS_PER_BATCH: usize = 256;
+/// A smaller table is one page, which is sent about as fast as a fragment is planned.
+const FRAGMENT_FROM_ROWS: u64 = 4000;
 
 /// What the leaves of one run read through.
 pub struct Source {
@@ -90,11 +99,12 @@ static NEXT_SCAN: AtomicU64 = AtomicU64::new(0);
 pub struct Hints {
     /// For skipping column blocks.
     pub conditions: Conditions,
-    /// Ascending keys that cut the table into parts of like size. Without them the parts are the regions.
-    pub borders: Arc<[Bytes]>,
+    /// For parts of like size, and for the number of groups. Without statistics the parts are the regions.
+    pub statistics: Option<Arc<TableStatistics>>,
 }
 
 /// Scans some columns of the rows that [`Compiled`] bounds leave. Its partitions take contiguous shares of the keys.
+#[derive(Clone)]
 pub struct RegionScan {
     id: u64,
     table: Table,
@@ -104,6 +114,7 @@ pub struct RegionScan {
     index: Option<Arc<IndexCodec>>,
     limit: Option<usize>,
     spec: Bytes,
+    fragment: Option<Arc<Fragment>>,
     shape: Arc<RowShape>,
     slot: Slot,
     properties: Arc<PlanProperties>,
@@ -114,14 +125,14 @@ pub struct RegionScan {
 impl RegionScan {
     /// `columns` are positions in the table's descriptor; with `limit` that many rows are enough.
     pub fn new(
-        table: Table,
+        source: &RegionTable,
         columns: Vec<usize>,
         chosen: Chosen,
         hints: Hints,
         limit: Option<usize>,
         state: &dyn Session,
     ) -> Result<Self> {
-        let shape = Arc::new(RowShape::new(&table, columns.clone()));
+        let (table, shape) = (Arc::clone(&source.table), Arc::new(RowShape::new(&source.named, columns.clone())));
         let partitions = if chosen.is_points() { 1 } else { engine::TARGET_PARTITIONS };
         let slot = state.config_options().extensions.get::<Slot>().cloned().unwrap_or_default();
         Ok(RegionScan {
@@ -141,6 +152,7 @@ impl RegionScan {
                 .with_scheduling_type(SchedulingType::Cooperative),
             ),
             index: chosen.index.map(Arc::new),
+            fragment: None,
             hints,
             table,
             columns,
@@ -172,6 +184,27 @@ impl RegionScan {
     pub fn limit(&self) -> Option<usize> {
         self.limit
     }
+    /// Whether it gives the states of aggregates, not rows.
+    pub fn aggregates(&self) -> bool {
+        self.fragment.as_ref().is_some_and(|fragment| fragment.aggregates())
+    }
+
+    /// Whether stores should run a fragment for it. They answer lookups by key and by index with plain rows.
+    pub(super) fn takes_fragment(&self) -> bool {
+        let is_points = self.properties.partitioning.partition_count() == 1;
+        let is_small = self.hints.statistics.as_ref().is_some_and(|known| known.summary.rows < FRAGMENT_FROM_ROWS);
+        self.index.is_none() && !is_points && !is_small && self.limit.is_none() && self.fragment.is_none()
+    }
+    /// The same scan with a fragment. `properties` describe what the scan gives then.
+    pub(super) fn with_fragment(&self, fragment: Fragment, properties: &PlanProperties) -> Self {
+        let properties = Arc::new(properties.clone().with_scheduling_type(SchedulingType::Cooperative));
+        RegionScan { fragment: Some(Arc::new(fragment)), properties, ..self.clone() }
+    }
+    /// Distinct values of one of its columns, by the statistics.
+    pub(super) fn distinct(&self, column: usize) -> Option<f64> {
+        let id = self.table.columns[*self.columns.get(column)?].id;
+        Some(self.hints.statistics.as_ref()?.summary.columns.get(&id)?.distinct.max(1.0))
+    }
 }
 
 /// Rows come in the key's order. Floats are left out: 0 and −0 share a key but not a place in Arrow's order; and so are opaque values, whose keys
@@ -199,15 +232,16 @@ impl fmt::Debug for RegionScan {
 
 impl DisplayAs for RegionScan {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        let names: Vec<&str> = self.columns.iter().map(|at| self.table.columns[*at].name.as_str()).collect();
+        let names = Vec::from_iter(self.shape.schema().fields().iter().map(|field| field.name().as_str()));
         write!(f, "RegionScan: {} [{}]", self.table.shown_name(), names.join(", "))?;
         if let Some(index) = self.index() {
             write!(f, " by {}", index.name)?;
         }
         crate::query::explain::fmt_bounds(&self.table, &self.bounds, f)?;
-        match self.limit {
-            Some(limit) => write!(f, " limit={limit}"),
-            None => Ok(()),
+        match (self.limit, &self.fragment) {
+            (Some(limit), _) => write!(f, " limit={limit}"),
+            (_, Some(fragment)) => write!(f, "; on stores: {fragment}"),
+            _ => Ok(()),
         }
     }
 }
@@ -256,21 +290,8 @@ impl ExecutionPlan for RegionScan {
         if let Ok(run) = self.slot.run() {
             run.source.spans.remove(&self.id);
         }
-        Ok(Arc::new(RegionScan {
-            id: NEXT_SCAN.fetch_add(1, Ordering::Relaxed),
-            table: Arc::clone(&self.table),
-            columns: self.columns.clone(),
-            bounds: self.bounds.clone(),
-            hints: self.hints.clone(),
-            index: self.index.clone(),
-            limit: self.limit,
-            spec: self.spec.clone(),
-            shape: Arc::clone(&self.shape),
-            slot: self.slot.clone(),
-            properties: Arc::clone(&self.properties),
-            trips: self.trips.clone(),
-            metrics: ExecutionPlanMetricsSet::new(),
-        }))
+        let (id, metrics) = (NEXT_SCAN.fetch_add(1, Ordering::Relaxed), ExecutionPlanMetricsSet::new());
+        Ok(Arc::new(RegionScan { id, metrics, ..RegionScan::clone(&self) }))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
@@ -285,60 +306,60 @@ impl ExecutionPlan for RegionScan {
             None => oids::primary_index(&self.table),
         };
         source.reader.count(Counter::Scans, scanned, usize::from(partition == 0));
-        let share = Share {
-            scan: self.id,
-            partition,
-            partitions: self.properties.partitioning.partition_count(),
-            txn: source.reader.txn(self.table.storage_id).counting(&self.trips),
-            bounds: self.bounds.clone(),
-            hints: self.hints.clone(),
-            index: self.index.clone(),
-            shape: Arc::clone(&self.shape),
-            spec: self.spec.clone(),
-            limit: self.limit,
-            source,
-        };
         let metric = || MetricBuilder::new(&self.metrics);
         let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
-        let batches = stream::once(share.batches()).try_flatten().inspect_ok(move |batch| {
-            rows.add(batch.num_rows());
+        let txn = source.reader.txn(self.table.storage_id).counting(&self.trips);
+        let share = Share { scan: self.clone(), partition, txn, source };
+        let batches = stream::once(share.batches()).try_flatten().map_ok(move |(batch, read)| {
+            rows.add(read);
             bytes.add(batch.get_array_memory_size());
+            batch
         });
-        let schema = Arc::clone(self.shape.schema());
-        Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(schema, batches.boxed()))))
+        let batches = match self.fragment.clone().filter(|fragment| fragment.aggregates()) {
+            Some(fragment) => aggregated(fragment, batches.boxed(), self.schema()).boxed(),
+            None => batches.boxed(),
+        };
+        Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
+}
+
+/// A batch, and the rows that were read for it. A store that runs a fragment reads more rows than it sends.
+type Read = (RecordBatch, usize);
+
+fn whole(batch: RecordBatch) -> Read {
+    let rows = batch.num_rows();
+    (batch, rows)
 }
 
 /// What one partition of a scan reads.
 struct Share {
-    scan: u64,
+    scan: RegionScan,
     partition: usize,
-    partitions: usize,
     txn: kv::Txn,
-    bounds: Compiled,
-    hints: Hints,
-    index: Option<Arc<IndexCodec>>,
-    shape: Arc<RowShape>,
-    spec: Bytes,
-    limit: Option<usize>,
     source: Arc<Source>,
 }
 
 impl Share {
-    async fn batches(self) -> Result<stream::BoxStream<'static, Result<RecordBatch>>> {
+    fn partitions(&self) -> usize {
+        self.scan.properties.partitioning.partition_count()
+    }
+
+    async fn batches(self) -> Result<stream::BoxStream<'static, Result<Read>>> {
         let spans = self.spans().await?;
-        if let Some(index) = self.index.clone() {
+        if let Some(index) = self.scan.index.clone() {
             let own = match spans.as_ref() {
                 Spans::Points(keys) => Spans::Points(keys.clone()),
-                Spans::Ranges(ranges) => Spans::Ranges(own_share(ranges, self.partition, self.partitions)),
+                Spans::Ranges(ranges) => Spans::Ranges(own_share(ranges, self.partition, self.partitions())),
             };
-            let (txn, limit) = (self.txn.clone(), self.limit);
-            return Ok(super::by_index::batches(txn, index, own, limit, Arc::clone(&self.shape)).boxed());
+            let (txn, limit) = (self.txn.clone(), self.scan.limit);
+            return Ok(super::by_index::batches(txn, index, own, limit, Arc::clone(&self.scan.shape))
+                .map_ok(whole)
+                .boxed());
         }
         Ok(match spans.as_ref() {
-            Spans::Points(keys) => self.points(keys.clone()).boxed(),
+            Spans::Points(keys) => self.points(keys.clone()).map_ok(whole).boxed(),
             Spans::Ranges(ranges) => {
-                let own = own_share(ranges, self.partition, self.partitions);
+                let own = own_share(ranges, self.partition, self.partitions());
                 self.ranges(own).boxed()
             }
         })
@@ -346,14 +367,15 @@ impl Share {
 
     /// The spans of the whole scan; ranges are cut at the borders of regions, and at those of the hints.
     async fn spans(&self) -> Result<Arc<Spans>> {
-        let cell = Arc::clone(&self.source.spans.entry(self.scan).or_default());
+        let cell = Arc::clone(&self.source.spans.entry(self.scan.id).or_default());
         let spans = cell
             .get_or_try_init(|| async {
-                let spans = match self.bounds.spans()? {
-                    Spans::Ranges(ranges) if self.partitions > 1 => {
+                let spans = match self.scan.bounds.spans()? {
+                    Spans::Ranges(ranges) if self.partitions() > 1 => {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
                         // With a limit the first part has enough rows.
-                        let borders = if self.limit.is_none() { &self.hints.borders[..] } else { &[] };
+                        let known = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
+                        let borders = known.map_or(&[][..], |known| &known.borders);
                         Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
                     }
                     other => other,
@@ -367,7 +389,7 @@ impl Share {
     fn points(self, keys: Vec<Bytes>) -> impl Stream<Item = Result<RecordBatch>> + Send {
         let chunks: Vec<Vec<Bytes>> = keys.chunks(POINTS_PER_BATCH).map(<[Bytes]>::to_vec).collect();
         stream::iter(chunks).then(move |keys| {
-            let (txn, shape) = (self.txn.clone(), Arc::clone(&self.shape));
+            let (txn, shape) = (self.txn.clone(), Arc::clone(&self.scan.shape));
             async move {
                 let values = txn.get_many(&keys).await.map_err(|error| external(SqlError::from(error)))?;
                 let mut builder = shape.builder();
@@ -381,30 +403,31 @@ impl Share {
         })
     }
 
-    fn ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<RecordBatch>> + Send {
+    fn ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<Read>> + Send {
         let share = Arc::new(self);
         stream::iter(ranges).flat_map(move |range| Arc::clone(&share).range(range))
     }
 
     /// One range, page by page. `kv` fetches a page ahead while this one is worked on, and no further.
-    fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<RecordBatch>> + Send {
+    fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<Read>> + Send {
         let txn = &self.txn;
         let plain = txn.has_writes_in(&range);
         let scan = txn.scan(ScanOptions {
             range,
-            limit: self.limit.unwrap_or(0) as u64,
-            pushdown: (!plain).then(|| self.spec.clone()),
-            wanted: self.hints.conditions.intervals(),
+            limit: self.scan.limit.unwrap_or(0) as u64,
+            pushdown: (!plain).then(|| self.scan.spec.clone()),
+            wanted: self.scan.hints.conditions.intervals(),
+            fragment: self.scan.fragment.as_ref().map(|fragment| fragment.encoded.clone()).unwrap_or_default(),
             ..Default::default()
         });
-        let shape = Arc::clone(&self.shape);
+        let shape = Arc::clone(&self.scan.shape);
         stream::try_unfold(scan, move |mut scan| {
             let shape = Arc::clone(&shape);
             async move {
                 let page = scan.next_page().await.map_err(|error| external(SqlError::from(error)))?;
                 let Some(page) = page else { return Ok(None) };
-                let batch = batch_of(page, &shape).map_err(external)?;
-                Ok(Some((batch, scan)))
+                let read = page.row_count as usize;
+                Ok(Some(((batch_of(page, &shape).map_err(external)?, read), scan)))
             }
         })
     }
@@ -414,8 +437,13 @@ fn batch_of(page: kv::Page, shape: &Arc<RowShape>) -> Result<RecordBatch, SqlErr
     if let Some(chunk) = page.chunk {
         let batch =
             chunk.downcast_ref::<RecordBatch>().ok_or_else(|| SqlError::internal("a scan's chunk is no batch"))?;
-        // IPC keeps the columns but not necessarily the schema's pointer; names and types are the spec's.
-        return Ok(batch.clone());
+        if fragment::has_states(batch) {
+            return Ok(batch.clone());
+        }
+        // The store names the columns as the table does.
+        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        return RecordBatch::try_new_with_options(Arc::clone(shape.schema()), batch.columns().to_vec(), &options)
+            .map_err(|error| SqlError::internal(error.to_string()));
     }
     let mut builder = shape.builder();
     for (key, value) in &page.rows {

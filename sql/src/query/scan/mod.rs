@@ -13,13 +13,14 @@
 //! transaction has written itself is scanned plainly and decoded here, so that it sees its own writes.
 //!
 //! Conditions on other columns become [`intervals`], by which the store skips column blocks.
-//! Conditions are never left to the bounds or the intervals alone: DataFusion filters again above. Not here: filters, top-n and
-//! aggregates in the store.
+//! Conditions are never left to the bounds or the intervals alone: DataFusion filters again above.
+//! Another node's store also runs the scan's [`fragment`]: a filter, a top-n or a partial aggregate.
 
 pub mod access;
 pub mod bounds;
 pub mod by_index;
 pub mod exec;
+pub mod fragment;
 pub mod intervals;
 pub mod rows;
 pub mod store;
@@ -43,16 +44,22 @@ use crate::statistics::TableStatistics;
 #[derive(Debug)]
 pub struct RegionTable {
     table: Table,
+    /// The same with the names that the plan has for the columns.
+    named: Table,
     schema: SchemaRef,
     constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
 }
 
 impl RegionTable {
-    /// With all columns of the descriptor, hidden ones too.
-    pub fn new(table: Table, statistics: Option<Arc<TableStatistics>>) -> Self {
-        let schema = Arc::new(schema_of(&table, &Vec::from_iter(0..table.columns.len())));
-        RegionTable { table, schema, constraints: Constraints::default(), statistics }
+    /// With all columns of the descriptor, hidden ones too, under `names`. A projection that renames them would slow down every planning step.
+    pub fn new(table: Table, names: &[String], statistics: Option<Arc<TableStatistics>>) -> Self {
+        let mut named = Arc::clone(&table);
+        for (at, name) in names.iter().enumerate().filter(|(at, name)| table.columns[*at].name != **name) {
+            Arc::make_mut(&mut named).columns[at].name.clone_from(name);
+        }
+        let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
+        RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
     }
     /// Tells DataFusion of the primary key. Above a join it draws wrong conclusions from that: `findings/datafusion_group_order.sh`.
     pub fn with_key(self) -> Self {
@@ -65,9 +72,9 @@ impl RegionTable {
     pub fn statistics(&self) -> Option<&TableStatistics> {
         self.statistics.as_deref()
     }
-    /// Its descriptor.
+    /// Its descriptor, with the plan's names for the columns.
     pub fn descriptor(&self) -> &Table {
-        &self.table
+        &self.named
     }
 }
 
@@ -75,7 +82,7 @@ impl RegionTable {
 pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
     let provider = source_as_provider(&scan.source).ok();
     let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
-    scan.filters.iter().filter(|filter| table.is_none_or(|table| access::mentions_key(filter, &table.table))).collect()
+    scan.filters.iter().filter(|filter| table.is_none_or(|table| access::mentions_key(filter, &table.named))).collect()
 }
 
 /// An Arrow schema of some of a table's columns.
@@ -103,7 +110,7 @@ impl TableProvider for RegionTable {
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let useful = |filter: &&Expr| {
-            if access::mentions_key(filter, &self.table) || intervals::takes(filter, &self.table) {
+            if access::mentions_key(filter, &self.named) || intervals::takes(filter, &self.named) {
                 TableProviderFilterPushDown::Inexact
             } else {
                 TableProviderFilterPushDown::Unsupported
@@ -120,12 +127,12 @@ impl TableProvider for RegionTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
-        let chosen = access::choose(filters, &self.table, self.statistics());
+        let chosen = access::choose(filters, &self.named, self.statistics());
         let hints = exec::Hints {
-            conditions: intervals::Conditions::new(filters, &self.table, state)?,
-            borders: self.statistics().map(|known| Arc::clone(&known.borders)).unwrap_or_default(),
+            conditions: intervals::Conditions::new(filters, &self.named, state)?,
+            statistics: self.statistics.clone(),
         };
-        let scan = exec::RegionScan::new(Arc::clone(&self.table), columns, chosen, hints, limit, state)?;
+        let scan = exec::RegionScan::new(self, columns, chosen, hints, limit, state)?;
         Ok(Arc::new(scan))
     }
 }

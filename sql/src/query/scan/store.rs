@@ -1,14 +1,20 @@
 //! The half of a scan that runs where the rows are: behind `kv`'s [`StoreScan`] door, wired by `server`.
 //!
 //! A request carries a [`ScanSpec`]; each page of rows becomes one Arrow batch of the wanted columns. On the local
-//! short cut the batch is handed over as it is; over the wire it goes as an Arrow IPC stream.
+//! short cut the batch is handed over as it is; over the wire it goes as an Arrow IPC stream, after the scan's [`Fragment`].
 //! The store keeps batches as column blocks (`kv::blocks`). A block has the columns that any scan has asked for.
 
-use std::{num::NonZeroUsize, ops::Range, sync::Arc};
+use std::{
+    num::NonZeroUsize,
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use arrow::{
     array::RecordBatch,
     compute::concat_batches,
+    error::ArrowError,
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
 use bytes::Bytes;
@@ -23,6 +29,7 @@ use prost::Message;
 use proto::wire::Interval;
 
 use super::{
+    fragment::Fragment,
     intervals,
     rows::{RowBuilder, RowShape},
 };
@@ -121,11 +128,12 @@ type Decoded = (Arc<ScanSpec>, Arc<RowShape>);
 /// Decodes rows of tables into Arrow batches.
 pub struct RowScan {
     shapes: Mutex<LruCache<Bytes, Decoded>>,
+    fragments: Mutex<LruCache<Bytes, Arc<Fragment>>>,
 }
 
 impl Default for RowScan {
     fn default() -> Self {
-        RowScan { shapes: Mutex::new(LruCache::new(CACHED_SPECS)) }
+        RowScan { shapes: Mutex::new(LruCache::new(CACHED_SPECS)), fragments: Mutex::new(LruCache::new(CACHED_SPECS)) }
     }
 }
 
@@ -138,6 +146,26 @@ impl RowScan {
         let decoded = (Arc::new(message.clone()), Arc::new(message.shape()?));
         self.shapes.lock().put(spec.clone(), decoded.clone());
         Ok(decoded)
+    }
+
+    fn compiled(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
+        if let Some(known) = self.fragments.lock().get(fragment).filter(|known| known.schema == *page.schema_ref()) {
+            return Some(Arc::clone(known));
+        }
+        // The request's bytes are a slice of a larger buffer.
+        let compiled = Arc::new(Fragment::decode(Bytes::copy_from_slice(fragment), page.schema())?);
+        self.fragments.lock().put(compiled.encoded.clone(), Arc::clone(&compiled));
+        Some(compiled)
+    }
+
+    /// What a fragment makes of a page. `None` where that has no fewer rows, or where the fragment fails or is unknown.
+    fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
+        if fragment.is_empty() {
+            return None;
+        }
+        // DataFusion's kernels trust the planner's types, and these bytes come from the network.
+        let result = catch_unwind(AssertUnwindSafe(|| self.compiled(fragment, page)?.run(page).ok()));
+        result.ok()?.filter(|result| result.num_rows() < page.num_rows())
     }
 }
 
@@ -185,20 +213,26 @@ impl StoreScan for RowScan {
         batch_of(chunk).map_or(0, RecordBatch::get_array_memory_size)
     }
 
-    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
-        let batch = batch_of(chunk)?;
-        let mut out = Vec::with_capacity(batch.get_array_memory_size());
-        let mut writer = StreamWriter::try_new(&mut out, &batch.schema()).map_err(|error| error.to_string())?;
-        writer.write(batch).and_then(|()| writer.finish()).map_err(|error| error.to_string())?;
-        drop(writer);
-        Ok(out.into())
+    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
+        let page = batch_of(chunk)?;
+        to_ipc(self.reduced(page, fragment).as_ref().unwrap_or(page)).map_err(|error| error.to_string())
     }
 
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
-        let mut reader = StreamReader::try_new(bytes.as_ref(), None).map_err(|error| error.to_string())?;
-        let batch = reader.next().ok_or("a scan's chunk holds no batch")?.map_err(|error| error.to_string())?;
-        Ok(Arc::new(batch))
+        Ok(Arc::new(from_ipc(&bytes).map_err(|error| error.to_string())?))
     }
+}
+
+/// A batch as an Arrow IPC stream.
+pub(super) fn to_ipc(batch: &RecordBatch) -> Result<Bytes, ArrowError> {
+    let mut writer = StreamWriter::try_new(Vec::with_capacity(batch.get_array_memory_size()), batch.schema_ref())?;
+    writer.write(batch)?;
+    Ok(writer.into_inner()?.into())
+}
+
+/// The first batch of an Arrow IPC stream.
+pub(super) fn from_ipc(bytes: &[u8]) -> Result<RecordBatch, ArrowError> {
+    StreamReader::try_new(bytes, None)?.next().ok_or_else(|| ArrowError::IpcError("the stream has no batch".into()))?
 }
 
 struct Sink {
@@ -238,7 +272,7 @@ mod tests {
             sink.push(&codec.key(&row).unwrap(), &codec.value(&row).unwrap()).unwrap();
         }
         let chunk = sink.finish().unwrap();
-        let sent = scan.decode(scan.encode(&chunk).unwrap()).unwrap();
+        let sent = scan.decode(scan.encode(&chunk, &Bytes::new()).unwrap()).unwrap();
         let batch = chunk.downcast_ref::<RecordBatch>().unwrap();
         assert_eq!(sent.downcast_ref::<RecordBatch>().unwrap(), batch);
         assert_eq!((batch.num_rows(), batch.num_columns()), (2, 1));

@@ -90,7 +90,7 @@ impl StoreScan for PairScan {
     fn bytes(&self, chunk: &ScanChunk) -> usize {
         pairs(chunk).iter().map(Message::encoded_len).sum()
     }
-    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
+    fn encode(&self, chunk: &ScanChunk, _fragment: &Bytes) -> Result<Bytes, String> {
         // Never empty, as an Arrow stream is not.
         Ok(GetResponse { pairs: pairs(chunk).clone(), error: None }.encode_length_delimited_to_vec().into())
     }

@@ -1,0 +1,236 @@
+//! Partial aggregates of a fragment, over DataFusion's accumulators. Their states are those that the plan's final aggregate expects.
+
+use std::{fmt, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    compute::filter_record_batch,
+    datatypes::{Field, Schema, SchemaRef},
+};
+use datafusion::{
+    common::{Result, ScalarValue, cast::as_boolean_array},
+    functions_aggregate::{
+        average::avg_udaf,
+        bool_and_or::{bool_and_udaf, bool_or_udaf},
+        count::count_udaf,
+        min_max::{max_udaf, min_udaf},
+        sum::sum_udaf,
+    },
+    logical_expr::{Accumulator, EmitTo, GroupsAccumulator},
+    physical_expr::{
+        PhysicalExpr,
+        aggregate::{AggregateExprBuilder, AggregateFunctionExpr},
+    },
+    physical_plan::aggregates::{
+        group_values::{GroupValues, new_group_values},
+        order::GroupClustering,
+    },
+};
+use futures::{Stream, TryStreamExt, stream};
+use prost::Message;
+
+use super::{
+    Fragment, evaluated,
+    expr::{Decoder, Node},
+};
+
+/// The key in a schema's metadata that marks a page of states.
+const STATES: &str = "flaredb.states";
+/// Bytes of groups after which a partition passes its states on. They are outside of the query's memory pool.
+const GROUP_BYTES: usize = 1 << 20;
+
+/// GROUP BY and its aggregates, as the wire has them.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct GroupingSpec {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) keys: Vec<Node>,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) calls: Vec<CallSpec>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct CallSpec {
+    /// DataFusion's name.
+    #[prost(string, tag = "1")]
+    pub(super) function: String,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) arguments: Vec<Node>,
+    /// FILTER (WHERE …).
+    #[prost(message, optional, tag = "3")]
+    pub(super) filter: Option<Node>,
+}
+
+struct Call {
+    function: AggregateFunctionExpr,
+    filter: Option<Arc<dyn PhysicalExpr>>,
+    /// Columns of its state.
+    width: usize,
+}
+
+/// A compiled [`GroupingSpec`].
+pub(super) struct Grouping {
+    keys: Vec<Arc<dyn PhysicalExpr>>,
+    calls: Vec<Call>,
+    /// The keys, then the state of each call.
+    pub(super) states: SchemaRef,
+}
+
+impl Grouping {
+    pub(super) fn decode(spec: &GroupingSpec, decoder: &Decoder) -> Option<Self> {
+        let keys = decoder.exprs(&spec.keys)?;
+        let mut types = keys.iter().map(|key| key.data_type(&decoder.schema).ok()).collect::<Option<Vec<_>>>()?;
+        let mut calls = Vec::with_capacity(spec.calls.len());
+        for call in &spec.calls {
+            let known = [count_udaf, sum_udaf, min_udaf, max_udaf, avg_udaf, bool_and_udaf, bool_or_udaf];
+            let function = known.into_iter().map(|function| function()).find(|known| known.name() == call.function)?;
+            let builder = AggregateExprBuilder::new(function, decoder.exprs(&call.arguments)?);
+            let function = builder.schema(Arc::clone(&decoder.schema)).alias(&call.function).build().ok()?;
+            let state =
+                function.state_fields().ok().filter(|_| keys.is_empty() || function.groups_accumulator_supported())?;
+            types.extend(state.iter().map(|field| field.data_type().clone()));
+            let filter = decoder.exprs(call.filter.as_slice())?.pop();
+            calls.push(Call { function, filter, width: state.len() });
+        }
+        let fields = Vec::from_iter(types.into_iter().map(|data_type| Field::new("", data_type, true)));
+        let mark = std::collections::HashMap::from([(STATES.to_owned(), String::new())]);
+        Some(Grouping { keys, calls, states: Arc::new(Schema::new(fields).with_metadata(mark)) })
+    }
+
+    /// The columns of each call, in a page of states.
+    fn states_of<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
+        self.calls.iter().scan(self.keys.len(), |at, call| {
+            *at += call.width;
+            Some(&page.columns()[*at - call.width..*at])
+        })
+    }
+}
+
+impl fmt::Display for Grouping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = Vec::from_iter(self.calls.iter().map(|call| call.function.name()));
+        let keys = Vec::from_iter(self.keys.iter().map(ToString::to_string));
+        write!(f, "aggregate [{}]", names.join(", "))?;
+        if keys.is_empty() { Ok(()) } else { write!(f, " by [{}]", keys.join(", ")) }
+    }
+}
+
+/// The states of a [`Grouping`] over some rows.
+pub(super) enum Groups {
+    /// Without GROUP BY.
+    One(Vec<Box<dyn Accumulator>>),
+    Many {
+        keys: Box<dyn GroupValues>,
+        states: Vec<Box<dyn GroupsAccumulator>>,
+        places: Vec<usize>,
+    },
+}
+
+impl Groups {
+    pub(super) fn new(grouping: &Grouping) -> Result<Self> {
+        let functions = grouping.calls.iter().map(|call| &call.function);
+        if grouping.keys.is_empty() {
+            return functions.map(AggregateFunctionExpr::create_accumulator).collect::<Result<_>>().map(Groups::One);
+        }
+        let schema = grouping.states.project(&Vec::from_iter(0..grouping.keys.len()))?;
+        let states = functions.map(AggregateFunctionExpr::create_groups_accumulator).collect::<Result<_>>()?;
+        Ok(Groups::Many {
+            keys: new_group_values(Arc::new(schema), &GroupClustering::None)?,
+            states,
+            places: Vec::new(),
+        })
+    }
+
+    pub(super) fn add(&mut self, grouping: &Grouping, rows: &RecordBatch) -> Result<()> {
+        if rows.num_rows() == 0 {
+            return Ok(());
+        }
+        if let Groups::Many { keys, places, .. } = self {
+            keys.intern(&evaluated(&grouping.keys, rows)?, places)?;
+        }
+        for (at, Call { function, filter, .. }) in grouping.calls.iter().enumerate() {
+            // FILTER comes before the arguments: these may fail for the rows that it leaves out.
+            let holds = evaluated(filter.as_slice(), rows)?.pop();
+            let holds = holds.as_deref().map(as_boolean_array).transpose()?;
+            let own = holds.map_or_else(|| Ok(rows.clone()), |holds| filter_record_batch(rows, holds))?;
+            let arguments = evaluated(&function.expressions(), &own)?;
+            match (&mut *self, holds) {
+                (Groups::One(states), _) => states[at].update_batch(&arguments)?,
+                (Groups::Many { keys, states, places }, None) => {
+                    states[at].update_batch(&arguments, places, None, keys.len())?;
+                }
+                (Groups::Many { keys, states, places }, Some(holds)) => {
+                    let kept = places.iter().zip(holds).filter(|(_, holds)| *holds == Some(true));
+                    let places = Vec::from_iter(kept.map(|(place, _)| *place));
+                    states[at].update_batch(&arguments, &places, None, keys.len())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn merge(&mut self, grouping: &Grouping, page: &RecordBatch) -> Result<()> {
+        let columns = grouping.states_of(page);
+        match self {
+            Groups::One(states) => states.iter_mut().zip(columns).try_for_each(|(state, more)| state.merge_batch(more)),
+            Groups::Many { keys, states, places } => {
+                keys.intern(&page.columns()[..grouping.keys.len()], places)?;
+                states.iter_mut().zip(columns).try_for_each(|(state, more)| state.merge_batch(more, places, keys.len()))
+            }
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        let Groups::Many { keys, states, .. } = self else { return false };
+        keys.size() + states.iter().map(|state| state.size()).sum::<usize>() > GROUP_BYTES
+    }
+
+    /// A row for each group.
+    pub(super) fn finish(self, schema: &SchemaRef) -> Result<RecordBatch> {
+        let mut columns = Vec::new();
+        match self {
+            Groups::One(states) => {
+                for mut state in states {
+                    columns.extend(state.state()?.iter().map(ScalarValue::to_array).collect::<Result<Vec<_>>>()?);
+                }
+            }
+            Groups::Many { keys, .. } if keys.is_empty() => return Ok(RecordBatch::new_empty(Arc::clone(schema))),
+            Groups::Many { mut keys, states, .. } => {
+                columns.extend(keys.emit(EmitTo::All)?);
+                for mut state in states {
+                    columns.extend(state.state(EmitTo::All)?);
+                }
+            }
+        }
+        Ok(RecordBatch::try_new(Arc::clone(schema), columns)?)
+    }
+}
+
+/// Whether a store has answered with the states of aggregates, not with rows.
+pub fn has_states(page: &RecordBatch) -> bool {
+    page.schema_ref().metadata().contains_key(STATES)
+}
+
+/// Batches of states with this `schema`, from the pages of a scan whose fragment aggregates. A page has rows or states.
+pub fn aggregated(
+    fragment: Arc<Fragment>,
+    pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,
+    schema: SchemaRef,
+) -> impl Stream<Item = Result<RecordBatch>> + Send {
+    stream::try_unfold(Some(pages), move |pages| {
+        let (fragment, schema) = (Arc::clone(&fragment), Arc::clone(&schema));
+        async move {
+            let (Some(mut pages), Some(grouping)) = (pages, &fragment.grouping) else { return Ok(None) };
+            let mut groups = Groups::new(grouping)?;
+            while let Some(page) = pages.try_next().await? {
+                match has_states(&page) {
+                    true => groups.merge(grouping, &page.with_schema(Arc::clone(&grouping.states))?)?,
+                    false => groups.add(grouping, &fragment.filtered(&page)?)?,
+                }
+                if groups.is_full() {
+                    return Ok(Some((groups.finish(&schema)?, Some(pages))));
+                }
+            }
+            Ok(Some((groups.finish(&schema)?, None)))
+        }
+    })
+}

@@ -1,0 +1,156 @@
+//! A fragment: the operators above a scan that a store runs on each page, before the page crosses the network.
+//!
+//! ```text
+//!   gateway   plan ── cut::push_down ──► FragmentSpec ──► ScanRequest.fragment
+//!   store     page of rows ── conditions ── top-n or partial aggregate ──► a smaller page
+//!   gateway   RegionScan merges the aggregates' states. The plan's filter and sort stay above the scan.
+//! ```
+//!
+//! A store may always answer with the page's rows instead. The gateway's own store does, and so does a store whose fragment fails.
+//! The gateway then computes the same, so errors need no way over the wire.
+//!
+//! A fragment has only expressions that Arrow computes (`expr`). Functions of `pg` stay on the gateway.
+
+mod cut;
+mod expr;
+mod groups;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{ArrayRef, RecordBatch, UInt32Array},
+    compute::{SortColumn, SortOptions, lexsort_to_indices, take_record_batch},
+    datatypes::{Schema, SchemaRef},
+};
+use bytes::Bytes;
+use datafusion::{
+    common::Result,
+    physical_expr::{PhysicalExpr, PhysicalSortExpr},
+    physical_plan::filter::batch_filter,
+};
+use prost::Message;
+
+pub use self::{
+    cut::push_down,
+    groups::{aggregated, has_states},
+};
+use self::{
+    expr::{Decoder, Node},
+    groups::{Grouping, GroupingSpec, Groups},
+};
+
+/// A fragment as the wire has it.
+#[derive(Clone, PartialEq, Message)]
+struct FragmentSpec {
+    /// An Arrow IPC stream of one row: the constants of all expressions.
+    #[prost(bytes = "bytes", tag = "1")]
+    constants: Bytes,
+    /// Each condition sees the rows that the earlier conditions have left.
+    #[prost(message, repeated, tag = "2")]
+    conditions: Vec<Node>,
+    #[prost(message, optional, tag = "3")]
+    grouping: Option<GroupingSpec>,
+    /// Not empty: only the first `fetch` rows of this order are needed.
+    #[prost(message, repeated, tag = "4")]
+    order: Vec<SortSpec>,
+    #[prost(uint64, tag = "5")]
+    fetch: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SortSpec {
+    #[prost(message, required, tag = "1")]
+    value: Node,
+    #[prost(bool, tag = "2")]
+    descending: bool,
+    #[prost(bool, tag = "3")]
+    nulls_first: bool,
+}
+
+/// A compiled fragment.
+pub struct Fragment {
+    /// For `ScanRequest.fragment`.
+    pub encoded: Bytes,
+    /// Of the pages that it was compiled for.
+    pub schema: SchemaRef,
+    conditions: Vec<Arc<dyn PhysicalExpr>>,
+    grouping: Option<Grouping>,
+    order: Vec<PhysicalSortExpr>,
+    fetch: usize,
+}
+
+impl Fragment {
+    /// Compiles a fragment for pages of `schema`. `None` for bytes that are no such fragment.
+    pub fn decode(encoded: Bytes, schema: SchemaRef) -> Option<Self> {
+        let spec = FragmentSpec::decode(encoded.clone()).ok()?;
+        let decoder = Decoder::new(Arc::clone(&schema), &spec.constants)?;
+        let sort = |sort: &SortSpec| {
+            let options = SortOptions { descending: sort.descending, nulls_first: sort.nulls_first };
+            Some(PhysicalSortExpr::new(decoder.expr(&sort.value)?, options))
+        };
+        let grouping = match &spec.grouping {
+            Some(grouping) => Some(Grouping::decode(grouping, &decoder)?),
+            None => None,
+        };
+        Some(Fragment {
+            conditions: decoder.exprs(&spec.conditions)?,
+            order: spec.order.iter().map(sort).collect::<Option<_>>()?,
+            fetch: spec.fetch.try_into().ok()?,
+            grouping,
+            encoded,
+            schema,
+        })
+    }
+
+    /// Whether the scan gives the states of aggregates, not rows.
+    pub fn aggregates(&self) -> bool {
+        self.grouping.is_some()
+    }
+
+    /// Whether the states of its aggregates have the types of `schema`.
+    fn gives(&self, schema: &Schema) -> bool {
+        let types = |schema: &Schema| Vec::from_iter(schema.fields().iter().map(|field| field.data_type().clone()));
+        self.grouping.as_ref().is_some_and(|grouping| types(&grouping.states) == types(schema))
+    }
+
+    /// What a store sends for a page: the rows that may be needed, in their order, or the states of their aggregates.
+    pub fn run(&self, page: &RecordBatch) -> Result<RecordBatch> {
+        let rows = self.filtered(page)?;
+        let Some(grouping) = &self.grouping else { return self.top(rows) };
+        let mut groups = Groups::new(grouping)?;
+        groups.add(grouping, &rows)?;
+        groups.finish(&grouping.states)
+    }
+
+    fn filtered(&self, page: &RecordBatch) -> Result<RecordBatch> {
+        self.conditions.iter().try_fold(page.clone(), |rows, condition| batch_filter(&rows, condition))
+    }
+
+    fn top(&self, rows: RecordBatch) -> Result<RecordBatch> {
+        if self.order.is_empty() || rows.num_rows() <= self.fetch {
+            return Ok(rows);
+        }
+        let keys = self.order.iter().map(|key| key.evaluate_to_sort_column(&rows));
+        let first = lexsort_to_indices(&keys.collect::<Result<Vec<SortColumn>>>()?, Some(self.fetch))?;
+        let mut first = first.values().to_vec();
+        // The plan relies on the key's order.
+        first.sort_unstable();
+        Ok(take_record_batch(&rows, &UInt32Array::from(first))?)
+    }
+}
+
+/// For EXPLAIN.
+impl std::fmt::Display for Fragment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut parts = Vec::from_iter(self.conditions.iter().map(|condition| format!("filter {condition}")));
+        parts.extend(self.grouping.iter().map(Grouping::to_string));
+        parts.extend((!self.order.is_empty()).then(|| format!("top {}", self.fetch)));
+        f.write_str(&parts.join(", "))
+    }
+}
+
+fn evaluated(exprs: &[Arc<dyn PhysicalExpr>], rows: &RecordBatch) -> Result<Vec<ArrayRef>> {
+    exprs.iter().map(|expr| expr.evaluate(rows)?.into_array(rows.num_rows())).collect()
+}
