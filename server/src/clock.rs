@@ -97,6 +97,11 @@ impl kv::Spawn for Tasks {
     }
 
     fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
+        // A scan comes here once for each page.
+        let task = match crate::background::pause(SystemClock.now()) {
+            Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
+            None => task,
+        };
         Tasks(self.0.clone(), Handle::try_current().unwrap_or_else(|_| self.1.clone())).spawn(task);
     }
 }
