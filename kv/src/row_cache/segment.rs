@@ -56,10 +56,19 @@ impl Row {
     }
 }
 
+/// Four bytes of a key from `from` on, padded with zeros. Heads have the order of keys that share the bytes before.
+fn head(key: &[u8], from: usize) -> u32 {
+    (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
+}
+
 /// All keys of a range.
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
+    /// The abbreviated key of each row: its four bytes after `shared`. A search reads these few cache lines, not the records.
+    heads: Vec<u32>,
+    /// Length of the prefix that all keys of the range share.
+    shared: usize,
     record_bytes: usize,
     was_used: AtomicBool,
 }
@@ -113,14 +122,16 @@ impl Segment {
         });
         let mut rows = Vec::from_iter(rows);
         rows.retain(|row| range.contains(row.key()));
-        let mut segment = Segment { range, rows, record_bytes: records.len(), was_used: true.into() };
+        let shared = range.start.iter().zip(&range.end).take_while(|(a, b)| a == b).count();
+        let heads = rows.iter().map(|row| head(row.key(), shared)).collect();
+        let mut segment = Segment { range, rows, heads, shared, record_bytes: records.len(), was_used: true.into() };
         locks.iter().for_each(|lock| segment.row(&lock.key).is_locked = true);
         Ok(Some(segment))
     }
 
     /// Memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.record_bytes + self.rows.capacity() * size_of::<Row>()
+        OVERHEAD_BYTES + self.record_bytes + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
 
     pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
@@ -132,8 +143,12 @@ impl Segment {
         std::mem::take(self.was_used.get_mut())
     }
 
+    /// `key` lies in the range.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        self.rows.binary_search_by(|row| row.key().cmp(key))
+        let head = head(key, self.shared);
+        let (first, end) =
+            (self.heads.partition_point(|own| *own < head), self.heads.partition_point(|own| *own <= head));
+        self.rows[first..end].binary_search_by(|row| row.key().cmp(key)).map(|at| first + at).map_err(|at| first + at)
     }
 
     /// The rows from `key` on. Counts as a use.
@@ -157,6 +172,7 @@ impl Segment {
         let at = self.find(key).unwrap_or_else(|at| {
             let (record, key_len) = (Bytes::copy_from_slice(key), key.len() as u32);
             self.record_bytes += record.len();
+            self.heads.insert(at, head(key, self.shared));
             self.rows
                 .insert(at, Row { record, key_len, newest: None, has_value: false, is_locked: false, is_apart: true });
             at

@@ -22,8 +22,9 @@ enum Step {
     Offer,
 }
 
+/// Neighbours differ before, within or after their abbreviated keys.
 fn key(number: u8) -> Bytes {
-    vec![b'k', number].into()
+    vec![b'k', number / 8, number / 2, 0, 0, 0, number].into()
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -71,7 +72,7 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
     for key in (0..KEYS).map(key).filter(|key| cache.holding(key).is_some()) {
         let stored = Latest { newest: reader.newest(&key).unwrap(), value: reader.get(&key, Timestamp::MAX).unwrap() };
         assert_eq!(cache.latest(&key), reader.lock(&key).unwrap().is_none().then_some(stored), "{key:?}");
-        let range = KeyRange::new(key.clone(), self::key(key[1] + 5));
+        let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
         let Some(Scanned { rows, resume }) = cache.scan(&range, ts, (3, u64::MAX)) else { continue };
         let covered = KeyRange::new(key, resume.unwrap_or(range.end));
         for key in (0..KEYS).map(self::key).filter(|key| covered.contains(key)) {

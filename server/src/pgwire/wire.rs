@@ -6,7 +6,7 @@
 
 use std::{io, sync::Arc};
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use pgwire::messages::PgWireFrontendMessage;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -160,7 +160,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.flush_due = false;
         if !self.output.is_empty() {
             let is_large = self.output.capacity() > KEEP_BYTES;
-            self.stream.write_all_buf(&mut self.output).await?;
+            // `write_all_buf` would use writev, which costs more than send.
+            while !self.output.is_empty() {
+                match self.stream.write(&self.output).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    sent => self.output.advance(sent),
+                }
+            }
             if is_large {
                 self.output = BytesMut::with_capacity(INPUT_BYTES);
             }
