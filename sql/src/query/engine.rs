@@ -31,7 +31,7 @@ use datafusion::{
 use tokio::runtime::Handle;
 
 use super::{
-    binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment,
+    binder::RowsPlanner, lazy, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment,
     values::ValuesPlanner,
 };
 
@@ -244,7 +244,8 @@ pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<
         Arc::new(OrderedPlanner),
         Arc::new(RowsPlanner),
     ]);
-    fragment::push_down(planner.create_physical_plan(plan, &state).await?)
+    let guarded = lazy::short_circuit(plan)?;
+    fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(plan), &state).await?)
 }
 
 /// Compiles one expression over rows of `schema`; its holes read from `slot`.

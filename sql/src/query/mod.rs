@@ -20,6 +20,7 @@ mod expected;
 pub mod explain;
 pub mod failure;
 pub mod join_order;
+mod lazy;
 pub mod lookup;
 pub mod normalise;
 pub mod ordered;

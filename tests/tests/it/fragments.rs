@@ -13,11 +13,14 @@ const SETUP: [&str; 4] = [
 ];
 
 /// Each query with what EXPLAIN says that the stores run.
-const QUERIES: [(&str, &str); 11] = [
+const QUERIES: [(&str, &str); 14] = [
     ("SELECT count(*), count(n), sum(n), min(word), max(day), bool_or(ok) FROM t", "aggregate"),
     ("SELECT kind, sum(price * (1 - price)), avg(price), avg(kind) FROM t GROUP BY 1 ORDER BY 1", "aggregate"),
     ("SELECT word, ok, count(*) FROM t WHERE day > '2000-01-20' GROUP BY 1, 2 ORDER BY 1, 2", "aggregate"),
     ("SELECT kind, sum(100 / kind) FILTER (WHERE kind > 0) FROM t GROUP BY 1 ORDER BY 1", "aggregate"),
+    ("SELECT count(*), sum(kind::float8) FROM t WHERE kind = 0 OR 100 / kind > 40", "aggregate"),
+    ("SELECT sum(CASE WHEN ok THEN 1 WHEN kind > 1 THEN id END) FROM t", "aggregate"),
+    ("SELECT id FROM t WHERE kind <> 0 AND 100 / kind > 40 ORDER BY n, id LIMIT 3", "top 3"),
     ("SELECT count(*), sum(n), max(word) FROM t WHERE word = 'none'", "aggregate"),
     ("SELECT kind, count(*) FROM t WHERE word = 'none' GROUP BY 1", "aggregate"),
     ("SELECT id, n FROM t ORDER BY n DESC NULLS LAST, id LIMIT 5 OFFSET 2", "top 7"),

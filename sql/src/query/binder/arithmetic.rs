@@ -1,5 +1,5 @@
-//! `+ - * / %` with PostgreSQL's result types and errors: 22003 instead of wrapping around or
-//! infinity, 22012 for every division by zero.
+//! `+ - * / %` with PostgreSQL's result types and errors: 22003 instead of wrapping around,
+//! overflow or underflow, 22012 for every division by zero.
 //!
 //! Operands are first cast to the operator's type, as PostgreSQL's operator tables say: the wider of two integers, numeric
 //! for an integer and a numeric, double precision as soon as a float meets another type. numeric is computed in 128-bit
@@ -14,7 +14,7 @@ use arrow::{
     datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float32Type, Float64Type, i256},
     error::ArrowError,
 };
-use catalog::error::SqlError;
+use catalog::error::{SqlError, SqlState};
 use datafusion::{
     common::{Result, ScalarValue},
     logical_expr::{
@@ -160,24 +160,26 @@ fn named(error: ArrowError, data_type: &DataType) -> SqlError {
     }
 }
 
-/// Float arithmetic; where finite operands give infinity the value is out of range.
+/// Float arithmetic. PostgreSQL's `float.h` has the rules for overflow and underflow.
 fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
-    let out_of_range = || {
-        external(SqlError::new(catalog::error::SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"))
+    let out_of_range = |way: &str| {
+        Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
     };
     let (l, r) = (floats(left), floats(right));
     let result = native(op, left, right).map_err(|error| external(named(error, &DataType::Float64)))?;
-    for row in 0..result.len() {
+    let wide = arrow::compute::cast(&result, &DataType::Float64)?;
+    let values = wide.as_primitive::<Float64Type>().values().iter().enumerate();
+    for (row, value) in values.filter(|(_, value)| !value.is_normal()) {
         let (Some(a), Some(b)) = (l.at(row), r.at(row)) else { continue };
         if matches!(op, Operator::Divide | Operator::Modulo) && b == 0.0 && !a.is_nan() {
             return Err(external(SqlError::division_by_zero()));
         }
-        let value = match result.data_type() {
-            DataType::Float32 => f64::from(result.as_primitive::<Float32Type>().value(row)),
-            _ => result.as_primitive::<Float64Type>().value(row),
-        };
         if value.is_infinite() && a.is_finite() && b.is_finite() {
-            return Err(out_of_range());
+            return out_of_range("overflow");
+        }
+        if matches!(op, Operator::Multiply | Operator::Divide) && *value == 0.0 && a != 0.0 && b != 0.0 && b.is_finite()
+        {
+            return out_of_range("underflow");
         }
     }
     Ok(result)

@@ -437,7 +437,7 @@ fn arithmetic(operator: Operator, a: &Held, b: &Held, gives: ColumnType) -> SqlR
         gives
     } else {
         let (Some((p, s)), Some((q, t))) = (a.form.precision_scale(), b.form.precision_scale()) else {
-            return date(operator, a, b, gives);
+            return Ok(None);
         };
         match operator {
             Operator::Plus | Operator::Minus if (p - s).max(q - t) + s.max(t) < MAX_PRECISION => {
@@ -457,11 +457,6 @@ fn arithmetic(operator: Operator, a: &Held, b: &Held, gives: ColumnType) -> SqlR
         computed
     };
     Ok(Some(Held { expr, form }))
-}
-
-/// Days between dates, and dates some days away, of finite ones: the others are `pg`'s.
-fn date(_operator: Operator, _a: &Held, _b: &Held, _gives: ColumnType) -> SqlResult<Option<Held>> {
-    Ok(None)
 }
 
 /// NULL as a truth value.

@@ -19,7 +19,7 @@ use catalog::{
     },
 };
 use datafusion::{
-    common::{Result, ScalarValue},
+    common::{Result, ScalarValue, tree_node::TreeNode},
     logical_expr::{
         ColumnarValue, Expr as Df, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
     },
@@ -33,7 +33,7 @@ use crate::{
         locator::{self, Locator},
     },
     memory,
-    query::failure::external,
+    query::{failure::external, run::HoleFunction},
 };
 
 /// What a function does.
@@ -74,6 +74,16 @@ pub(super) fn called(name: &str, work: Work, arguments: Vec<Held>, form: ColumnT
         _ => field("", form),
     };
     ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), work, forms, form, gives, signature }).call(exprs)
+}
+
+/// Whether an expression may raise an error for some row, or has an effect.
+pub fn may_fail(expr: &Df) -> bool {
+    let is_harmless = |function: &dyn ScalarUDFImpl| match function.downcast_ref::<PgFunction>() {
+        Some(own) => !matches!(own.work, Work::Computed(..) | Work::Distance(_) | Work::Locator { .. }),
+        None => function.is::<HoleFunction>(),
+    };
+    let fails = |expr: &Df| matches!(expr, Df::ScalarFunction(call) if !is_harmless(call.func.inner().as_ref()));
+    expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)
 }
 
 #[derive(Debug)]

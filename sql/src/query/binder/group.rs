@@ -16,7 +16,7 @@ use pg::{
 };
 
 use super::{
-    Binder, column,
+    Binder, Summand, column,
     expr::COUNT,
     function::{self, Work},
     held::{Held, data_type, fixed, form_of},
@@ -252,7 +252,7 @@ fn sum_of(argument: &Held) -> Option<(Df, ColumnType)> {
                 fixed(MAX_PRECISION, scale),
             )
         }
-        PgType::Float8 => (argument.expr.clone(), PgType::Float8.plain()),
+        PgType::Float8 => (Summand::function().call(vec![argument.expr.clone()]), PgType::Float8.plain()),
         _ => return None,
     })
 }

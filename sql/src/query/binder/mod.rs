@@ -38,13 +38,15 @@ mod next_value;
 mod rows;
 mod sets;
 mod subquery;
+mod summand;
 mod window;
 mod write;
 
 pub use arithmetic::Arithmetic;
-pub use function::{rows_of, value_at};
+pub use function::{may_fail, rows_of, value_at};
 pub use locks::{LockedTable, RowLocks, mode};
 pub use rows::RowsPlanner;
+pub use summand::Summand;
 pub use write::{New, in_order, write};
 
 use std::{collections::HashMap, sync::Arc};
@@ -157,9 +159,11 @@ impl Plan {
         Ok(Plan { logical, ordered, forms, joins, locks: None, clock, backend })
     }
 
-    /// Whether the plan has an aggregate, which reads its whole input before its first row.
+    /// Whether the plan has an aggregate or a window, which mostly reads its whole input before its first row.
     pub fn aggregates(&self) -> bool {
-        self.logical.exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_)))).unwrap_or(false)
+        self.logical
+            .exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Window(_))))
+            .unwrap_or(false)
     }
 
     /// Starts a run. 0A000 for what DataFusion has no operator for.

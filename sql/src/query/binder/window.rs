@@ -29,7 +29,7 @@ use datafusion::{
 use pg::tree::{self, Expr, ExprKind, FrameBound, FrameExclusion, FrameMode, Query, WindowClause, WindowFunc};
 
 use super::{
-    Binder, column,
+    Binder, Summand, column,
     held::{Held, data_type, fixed, form_of},
     planned,
 };
@@ -205,7 +205,7 @@ fn definition(name: &str, arguments: &[Held], gives: ColumnType, moves: bool) ->
                 let digits = data_type(fixed(28.max(scale), scale));
                 (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, scale))
             }
-            PgType::Float8 if !moves => (aggregate(sum_udaf()), exprs(), gives),
+            PgType::Float8 if !moves => (aggregate(sum_udaf()), vec![Summand::function().call(exprs())], gives),
             _ => return None,
         },
         _ => return None,

@@ -11,18 +11,18 @@ use arrow::{
 use bytes::Bytes;
 use datafusion::{
     common::ScalarValue,
-    logical_expr::Operator,
+    logical_expr::{Operator, ScalarUDF},
     physical_expr::{
         PhysicalExpr, ScalarFunctionExpr,
         expressions::{
-            BinaryExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NotExpr,
+            BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NotExpr,
         },
     },
 };
 use prost::{Enumeration, Message};
 
 use crate::query::{
-    binder::Arithmetic,
+    binder::{Arithmetic, Summand},
     scan::store::{from_ipc, to_ipc},
 };
 
@@ -70,6 +70,9 @@ enum Kind {
     In = 7,
     /// 1 negates.
     Like = 8,
+    /// 1: the first operand is compared with each WHEN. A last operand without a partner is ELSE.
+    Case = 9,
+    Summand = 10,
 }
 
 /// An expression.
@@ -114,7 +117,12 @@ impl Encoder {
         } else if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
             (Kind::Binary, position(binary.op()).filter(|_| !binary.op().is_numerical_operators())?)
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
-            (Kind::Arithmetic, position(&call.fun().inner().downcast_ref::<Arithmetic>()?.operator())?)
+            match call.fun().inner().downcast_ref::<Arithmetic>() {
+                Some(arithmetic) => (Kind::Arithmetic, position(&arithmetic.operator())?),
+                None => call.fun().inner().is::<Summand>().then_some((Kind::Summand, 0))?,
+            }
+        } else if let Some(case) = expr.downcast_ref::<CaseExpr>() {
+            (Kind::Case, case.expr().is_some().into())
         } else if let Some(list) = expr.downcast_ref::<InListExpr>() {
             (Kind::In, list.negated().into())
         } else if let Some(like) = expr.downcast_ref::<LikeExpr>().filter(|like| !like.case_insensitive()) {
@@ -165,12 +173,13 @@ impl Decoder {
             (Kind::Constant, []) => Arc::new(Literal::new(self.constants.get(at)?.clone())),
             (Kind::Cast, [value]) => Arc::new(CastExpr::new(value.clone(), self.constants.get(at)?.data_type(), None)),
             (Kind::Binary, [a, b]) => Arc::new(BinaryExpr::new(a.clone(), *OPERATORS.get(at)?, b.clone())),
-            (Kind::Arithmetic, [_, _]) => {
-                let function = Arc::new(Arithmetic::function(*OPERATORS.get(at)?));
-                Arc::new(
-                    ScalarFunctionExpr::try_new(function, operands, &self.schema, crate::query::engine::config())
-                        .ok()?,
-                )
+            (Kind::Arithmetic, [_, _]) => self.call(Arithmetic::function(*OPERATORS.get(at)?), operands)?,
+            (Kind::Summand, [_]) => self.call(Summand::function(), operands)?,
+            (Kind::Case, all) => {
+                let (operand, branches) = all.split_at_checked(at.min(1))?;
+                let (pairs, default) = branches.as_chunks();
+                let pairs = pairs.iter().map(|[when, then]| (when.clone(), then.clone())).collect();
+                Arc::new(CaseExpr::try_new(operand.first().cloned(), pairs, default.first().cloned()).ok()?)
             }
             (Kind::Not, [value]) => Arc::new(NotExpr::new(value.clone())),
             (Kind::IsNull, [value]) if negated => Arc::new(IsNotNullExpr::new(value.clone())),
@@ -181,5 +190,10 @@ impl Decoder {
             (Kind::Like, [text, pattern]) => Arc::new(LikeExpr::new(negated, false, text.clone(), pattern.clone())),
             _ => return None,
         })
+    }
+
+    fn call(&self, function: ScalarUDF, operands: Vec<Arc<dyn PhysicalExpr>>) -> Option<Arc<dyn PhysicalExpr>> {
+        let config = crate::query::engine::config();
+        Some(Arc::new(ScalarFunctionExpr::try_new(Arc::new(function), operands, &self.schema, config).ok()?))
     }
 }
