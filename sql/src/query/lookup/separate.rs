@@ -141,10 +141,25 @@ fn separate_node(plan: LogicalPlan, numbers: &mut Numbers) -> Result<LogicalPlan
 /// Gives `input` a column with the subquery's value for each row: what stands for the subquery from here on.
 fn looked_up(input: &mut LogicalPlan, asked: Wanted, numbers: &mut Numbers) -> Result<Expr> {
     let name = format!("#lookup{}", numbers.take());
-    let subquery = separate(asked.subquery, numbers)?;
+    let subquery = separate(keep_conditions_above_totals(asked.subquery)?, numbers)?;
     *input = Lookup::plan(std::mem::take(input), subquery, asked.outer, name.clone())?;
     let value = Expr::Column(Column::new_unqualified(name));
     Ok(if asked.negated { Expr::Not(Box::new(value)) } else { value })
+}
+
+/// DataFusion 56 pushes a condition without columns below an aggregate without keys, which then still gives its row. A limit stops that.
+fn keep_conditions_above_totals(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let limited = |node: LogicalPlan| match &node {
+        LogicalPlan::Aggregate(total) if total.group_expr.is_empty() => {
+            LogicalPlanBuilder::from(node).limit(0, Some(1))?.build().map(Transformed::yes)
+        }
+        _ => Ok(Transformed::no(node)),
+    };
+    let kept = plan.transform_down(|node| match node {
+        LogicalPlan::Filter(_) => Ok(Transformed { tnr: TreeNodeRecursion::Jump, ..node.transform_up(limited)? }),
+        other => Ok(Transformed::no(other)),
+    });
+    Ok(kept?.data)
 }
 
 /// A subquery of one value, whose outer columns are placeholders.
