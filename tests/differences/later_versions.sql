@@ -34,3 +34,10 @@ CREATE TABLE t (id int4 PRIMARY KEY, r real, d float8);
 INSERT INTO t VALUES (1, 376032.125, 1e23), (2, 90291024, 63302806214689424);
 SELECT r, d, r::text || '.', d::varchar || '.' FROM t;
 SELECT r::text, d::text FROM t WHERE id = 1;
+-- Buckets at their borders, and of NaN.
+SELECT g, width_bucket(g::float8, 0, 49, 49), width_bucket(g::float8, 49, 0, 49) FROM generate_series(-1, 50) g ORDER BY g;
+SELECT width_bucket('NaN'::float8, 2, -1.5, 2);
+SELECT width_bucket('NaN'::numeric, 2, -1.5, 2);
+-- A wrong escape beside a NULL text; a zone that the binary form refuses.
+SELECT substring(x, 'ab', e) FROM (VALUES ('a'::text, NULL::text), (NULL, 'a ')) v(x, e);
+SELECT timezone('UTC+30', x), ARRAY[timezone('UTC-100', x), x] FROM (VALUES ('00:00:00+00'::timetz)) v(x);

@@ -11,3 +11,9 @@ SELECT $1::regclass = 't'::regclass, $2::regtype, $3::regproc, $4::regnamespace;
 SELECT $1::regclass; -- text 'nothing'
 SELECT $1::regtype; -- text 'nothing'
 SELECT $1 IN ($2, $3), $1 IN ($2); -- text int4 '1', int4 '2', int4 '1'
+-- Parameters that no place gives a type.
+SELECT id FROM t WHERE $2 IS NULL AND id = $1; -- text int4 '2', 'x'
+SELECT id FROM t WHERE id = $2; -- text 'x', '1'
+SELECT id FROM t WHERE $1 IS NOT NULL AND id = $1; -- text '1'
+SELECT id FROM t WHERE id = $1 AND $1 IS NOT NULL; -- text '1'
+SELECT $2, 'a', NULL FROM t WHERE id = $1; -- text '1', 'x'

@@ -221,8 +221,8 @@ impl Statement {
         if let Some(function) = query.funcs.iter().find(|oid| fifteen::later_function(**oid) && is_said(**oid)) {
             return Err(fifteen::undefined(*function));
         }
-        if let Some(cast) = fifteen::later_cast(&query) {
-            return Err(cast);
+        if let Some(error) = fifteen::later_cast(&query).or_else(|| typed_too_late(&query)) {
+            return Err(error);
         }
         Self::settled_on(query, names, &here, Some(declared))
     }
@@ -281,6 +281,22 @@ impl Statement {
             _ => Ok(()),
         }
     }
+}
+
+/// 42P08 for `$1 IS NULL OR a = $1`: the parameter gets its type only after the test.
+fn typed_too_late(query: &Query) -> Option<Error> {
+    let is_late = |expr: &Expr| match &expr.kind {
+        ExprKind::NullTest(operand, _)
+            if let (ExprKind::Param(number), oid::UNKNOWN) = (&operand.kind, operand.ty)
+                && query.params.get(number - 1).is_some_and(|found| *found != oid::UNKNOWN) =>
+        {
+            let message = format!("could not determine data type of parameter ${number}");
+            Some(Error::new(SqlState::AMBIGUOUS_PARAMETER, message).with_position(operand.location))
+        }
+        _ => None,
+    };
+    let exprs = if query.params.is_empty() { Vec::new() } else { query.all_exprs(0) };
+    exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| is_late(expr)))
 }
 
 /// Has casts to an array of a domain check each element. The analyser only relabels such an array.

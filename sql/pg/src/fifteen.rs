@@ -10,7 +10,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
-use rupg_types::{Numeric, Value, numeric_in, numeric_out};
+use rupg_types::{Numeric, NumericSign, Value, numeric_in, numeric_out};
 
 use crate::walk::each_node;
 
@@ -228,6 +228,24 @@ pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Optio
         }
         _ => Ok(None),
     }
+}
+
+/// `width_bucket`: 15 refuses NaN as the operand too. For floats it multiplies before it divides, which rounds otherwise.
+pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
+    let [values @ .., Value::Int4(count @ 1..)] = arguments else { return Ok(None) };
+    let is_nan = |value: &Value| match value {
+        Value::Float8(value) => value.is_nan(),
+        other => matches!(other, Value::Numeric(value) if value.sign() == NumericSign::NaN),
+    };
+    if values.iter().any(is_nan) {
+        let message = "operand, lower bound, and upper bound cannot be NaN";
+        return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message));
+    }
+    let &[Value::Float8(operand), Value::Float8(from), Value::Float8(to)] = values else { return Ok(None) };
+    let is_inside = if from < to { from <= operand && operand < to } else { to < operand && operand <= from };
+    let bucket = f64::from(*count) * (operand - from) / (to - from) + 1.0;
+    // Where these steps overflow, 15 answers with no bucket's number.
+    Ok((is_inside && (to - from).is_finite() && bucket.is_finite()).then_some(Value::Int4(bucket as i32)))
 }
 
 /// A field of an interval: 15 has no weeks, and counts the quarters of negative ones otherwise.

@@ -102,17 +102,22 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<V
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
-        // PostgreSQL sends these two and refuses to receive them. Tables and results keep them.
+        // PostgreSQL sends these three and refuses to receive them. Tables and results keep them.
         _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
             input(oid, type_mod, "", facts)
         }
         None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", facts),
+        None if oid == oid::TIMETZ
+            && let Some(value) = far_zone(bytes) =>
+        {
+            Ok(value)
+        }
         None if is_row(oid) => receive_row(&mut Recv::new(bytes), facts),
-        Some(element) if is_row(element) || element == oid::TSQUERY => {
+        Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ) => {
             let mut failed = None;
             let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
                 let received = match element {
-                    oid::TSQUERY => receive(element, -1, bytes.rest(), facts),
+                    oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), facts),
                     _ => receive_row(bytes, facts),
                 };
                 Ok(received.unwrap_or_else(|error| {
@@ -136,6 +141,16 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<V
         }
         _ => rupg_func::receive(oid, bytes, type_mod, 1, &calls::about(facts, oid)),
     }
+}
+
+/// A `timetz` whose zone is 16 hours to a week from UTC. `AT TIME ZONE` gives such values.
+fn far_zone(bytes: &[u8]) -> Option<Value> {
+    const HOUR_S: u32 = 3600;
+    const DAY_US: i64 = 86_400_000_000;
+    let (time, zone) = bytes.split_first_chunk()?;
+    let (time, zone) = (i64::from_be_bytes(*time), i32::from_be_bytes(zone.try_into().ok()?));
+    let is_far = (16 * HOUR_S..=168 * HOUR_S).contains(&zone.unsigned_abs());
+    (is_far && (0..=DAY_US).contains(&time)).then_some(Value::TimeTz(time, zone))
 }
 
 /// `range_recv` of a range over rows.

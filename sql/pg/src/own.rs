@@ -64,6 +64,10 @@ const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 const CURRENT_SCHEMA: u32 = 1402;
 /// `int4in`. Its replacement reads the other types of numbers too.
 const NUMBER_INPUT: u32 = 42;
+/// `substring(text, text, text)`, and the two functions of its body.
+const SUBSTRING_SIMILAR: u32 = 2074;
+const SUBSTRING_REGEX: u32 = 2073;
+const SIMILAR_TO_ESCAPE: u32 = 1986;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
@@ -79,6 +83,8 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (CURRENT_SCHEMA, Run::Called(|call, _| Ok(said_schemas(call).into_iter().next().map_or(Value::Null, Value::Text)))),
     (1403, Run::Called(current_schemas)),
     (5028, Run::Called(in_hash_partition)),
+    (320, Run::Fifteen(fifteen::width_bucket)),
+    (2170, Run::Fifteen(fifteen::width_bucket)),
     (1738, Run::Fifteen(fifteen::power)),
     (1739, Run::Fifteen(fifteen::power)),
     (2169, Run::Fifteen(fifteen::power)),
@@ -254,6 +260,13 @@ pub(crate) fn put_in(query: &mut Query) {
                 && fifteen::has_later_digits(expr.ty)
             {
                 expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
+            }
+            // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
+            if let ExprKind::Func(call) = &mut expr.kind
+                && call.oid == SUBSTRING_SIMILAR
+            {
+                let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
+                *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
             }
             let function = match &mut expr.kind {
                 ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,

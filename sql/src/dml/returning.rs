@@ -4,7 +4,7 @@ use catalog::{
     TableDescriptor,
     error::SqlResult,
     name::folded,
-    types::{ColumnType, Datum, PgType},
+    types::{ColumnType, Datum},
 };
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
 
@@ -62,13 +62,11 @@ impl Projection {
         expr: &Expr,
         name: String,
     ) -> Result<(), Refusal> {
-        let typed = compiler.expr(expr)?;
+        let typed = compiler.result(expr)?;
         if let Scalar::Column(at) = typed.scalar {
             self.fields.push(column_field(table, at, name));
         } else {
-            let column_type =
-                if typed.column_type.pg_type == PgType::Unknown { PgType::Text.plain() } else { typed.column_type };
-            self.fields.push(Field::computed(name, column_type));
+            self.fields.push(Field::computed(name, typed.column_type));
         }
         self.scalars.push(typed.scalar);
         Ok(())

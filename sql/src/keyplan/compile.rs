@@ -112,7 +112,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<
     let mut wanted = vec![false; table.columns.len()];
     projection.mark_columns(&mut wanted);
     selection.filter.iter().for_each(|filter| mark(filter, &mut wanted));
-    let params = compiler.params.finish();
+    let params = compiler.params.finish()?;
     let reverse = order == Order::Descending;
     let plan = ReadPlan { target: Target::new(table), selection, projection, wanted, reverse, limit, lock };
     Ok(Compiled { plan: KeyPlan::Read(plan), params })
@@ -344,7 +344,7 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: ParamTypes)
         draws.clear();
     }
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
-    Ok(Compiled { plan: KeyPlan::Insert(plan), params: params.finish() })
+    Ok(Compiled { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
 
 fn alias(insert: &Insert) -> Option<String> {
@@ -473,7 +473,7 @@ fn modify(
         Some(items) => Some(Projection::compile(&mut compiler, table, items)?),
         None => None,
     };
-    let params = compiler.params.finish();
+    let params = compiler.params.finish()?;
     let plan = ModifyPlan { target: Target::new(table.clone()), selection, assignments, returning };
     Ok(Compiled { plan: KeyPlan::Modify(plan), params })
 }

@@ -70,9 +70,9 @@ impl ParamTypes {
         }
         self.0[at]
     }
-    /// The types found; what is still unknown is text, as in PostgreSQL.
-    pub fn finish(self) -> Vec<PgType> {
-        self.0.into_iter().map(|t| if t == PgType::Unknown { PgType::Text } else { t }).collect()
+    /// The types found. Refused when no place has given a parameter its type: the row engine reports that.
+    pub fn finish(self) -> Result<Vec<PgType>, Refusal> {
+        if self.0.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.0) }
     }
 }
 
@@ -150,15 +150,8 @@ impl<'a> Compiler<'a> {
             },
             Expr::UnaryOp { op, expr } => self.unary(op, expr),
             Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
-            Expr::IsNull(input) => {
-                let input = self.expr(input)?;
-                Ok(typed(Scalar::IsNull(Box::new(input.scalar)), PgType::Bool))
-            }
-            Expr::IsNotNull(input) => {
-                let input = self.expr(input)?;
-                let is_null = Scalar::IsNull(Box::new(input.scalar));
-                Ok(typed(Scalar::Not(Box::new(is_null)), PgType::Bool))
-            }
+            Expr::IsNull(input) => Ok(typed(self.is_null(input)?, PgType::Bool)),
+            Expr::IsNotNull(input) => Ok(typed(Scalar::Not(Box::new(self.is_null(input)?)), PgType::Bool)),
             Expr::Between { expr, negated: false, low, high } => {
                 let above = self.binary(expr, &BinaryOperator::GtEq, low)?;
                 let below = self.binary(expr, &BinaryOperator::LtEq, high)?;
@@ -171,6 +164,18 @@ impl<'a> Compiler<'a> {
             Expr::Function(function) => self.function(function),
             _ => Err(Refusal::Unknown),
         }
+    }
+
+    /// IS NULL gives a parameter no type.
+    fn is_null(&mut self, input: &Expr) -> Result<Scalar, Refusal> {
+        let Typed { scalar, column_type } = self.expr(input)?;
+        let is_untyped = matches!(scalar, Scalar::Param(_)) && column_type.pg_type == PgType::Unknown;
+        if is_untyped { Err(Refusal::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
+    }
+
+    /// An item of a select list: text, if it has no type of its own.
+    pub fn result(&mut self, expr: &Expr) -> Compiled {
+        self.expected(expr, PgType::Text)
     }
 
     /// An expression as it is stored into a column of type `to`. 42804 when that needs a written cast.
