@@ -28,7 +28,7 @@ use datafusion::{
 
 use super::binder::may_fail;
 
-/// Nodes of a right operand at most. CASE has the operand twice, so nested operands would grow without a bound. A larger operand stays eager.
+/// Nodes of both operands at most. CASE has the right one twice, so nested operands would grow without a bound. Larger ones stay eager.
 const MOST_NODES: usize = 4096;
 
 /// The plan with short-circuit evaluation. `None` for a plan that needs no change.
@@ -79,7 +79,7 @@ fn steps(condition: Expr) -> Vec<Expr> {
 
 fn of_expr(expr: Expr) -> Result<Transformed<Expr>> {
     expr.transform_up(|expr| match (needs_guard(&expr), expr) {
-        (true, Expr::BinaryExpr(BinaryExpr { left, op, right })) if nodes(&right) <= MOST_NODES => {
+        (true, Expr::BinaryExpr(BinaryExpr { left, op, right })) if nodes(&left) + nodes(&right) <= MOST_NODES => {
             let deciding = op == Operator::Or;
             let after_null = binary_expr(*right.clone(), op, lit(ScalarValue::Boolean(None)));
             let mut branches = case(*left).when(lit(deciding), lit(deciding)).when(lit(!deciding), *right);

@@ -2,6 +2,7 @@
 
 pub mod as_of;
 pub mod borders;
+mod chains;
 pub mod constraints;
 pub mod copy;
 pub mod create_as;

@@ -12,8 +12,8 @@ use sqlparser::{
 };
 
 use super::{
-    Command, as_of, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, respelled, row_lock,
-    sequence, split::skip_blank,
+    Command, as_of, chains, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, respelled,
+    row_lock, sequence, split::skip_blank,
 };
 
 /// Stack that a thread needs which runs sessions: parser, planner and expressions recurse as deep as a statement is nested, and
@@ -23,14 +23,6 @@ pub const THREAD_STACK_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.
 pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
-/// Most arithmetic operators, and most casts, in a row (`a + a + …`): the parser makes as deep a tree of them, and DataFusion's
-/// planner takes time cubic in its depth.
-const MAX_TERMS: usize = 100;
-/// Most comparisons, and most ANDs and ORs, in a row, which are cheaper.
-const MAX_CONDITIONS: usize = 1000;
-
-/// Most UNIONs, INTERSECTs and EXCEPTs of a statement: each has all before it on its left.
-const MAX_SET_OPERATIONS: usize = 100;
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     if sql.len() <= MAX_STATEMENT_BYTES {
@@ -233,8 +225,8 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         Ok(tokens) => tokens,
         Err(error) => return by_grammar(sql, error.into()),
     };
-    check_length(&tokens)?;
     tokens = regrouped::plainly_called(regrouped::spelled_out(tokens));
+    chains::check(&tokens)?;
     let mut moment = None;
     if as_of::may_look_back(parsed) {
         (tokens, moment) = as_of::take(tokens)?;
@@ -348,60 +340,6 @@ fn single_assignments(assignments: Vec<ast::Assignment>) -> Vec<ast::Assignment>
         (target, value) => vec![ast::Assignment { target, value }],
     };
     assignments.into_iter().flat_map(single).collect()
-}
-
-/// 54001 for an expression that is too long, by a count of operators between commas that errs on the high side.
-fn check_length(tokens: &[TokenWithSpan]) -> SqlResult<()> {
-    // `casts` are those of one operand: a row of them is as deep as one of sums.
-    let (mut terms, mut casts, mut comparisons, mut links, mut sets) = (0, 0, 0, 0, 0);
-    // The counts at each open CASE. Its branches stand side by side.
-    let mut cases = Vec::new();
-    for token in tokens {
-        match &token.token {
-            Token::Comma => (terms, casts, comparisons, links) = (0, 0, 0, 0),
-            Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => comparisons += 1,
-            Token::DoubleColon | Token::LBracket => casts += 1,
-            Token::Word(word) if word.quote_style.is_none() => match word.keyword {
-                Keyword::CASE => cases.push((terms, comparisons, links)),
-                Keyword::WHEN if let Some(counts) = cases.last() => ((terms, comparisons, links), casts) = (*counts, 0),
-                Keyword::END => _ = cases.pop(),
-                Keyword::AND | Keyword::OR => (casts, links) = (0, links + 1),
-                Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => sets += 1,
-                Keyword::IS | Keyword::COLLATE | Keyword::AT => casts += 1,
-                _ => {}
-            },
-            token => terms += usize::from(is_operator(token)),
-        }
-        let long = terms.max(casts) > MAX_TERMS || comparisons.max(links) > MAX_CONDITIONS;
-        if long || sets > MAX_SET_OPERATIONS {
-            return Err(SqlError::too_complex());
-        }
-    }
-    Ok(())
-}
-
-/// Neither a word, nor a value, nor a blank, a comment or a parenthesis.
-fn is_operator(token: &Token) -> bool {
-    !matches!(
-        token,
-        Token::Word(_)
-            | Token::Whitespace(_)
-            | Token::Number(..)
-            | Token::Placeholder(_)
-            | Token::SingleQuotedString(_)
-            | Token::EscapedStringLiteral(_)
-            | Token::NationalStringLiteral(_)
-            | Token::UnicodeStringLiteral(_)
-            | Token::DollarQuotedString(_)
-            | Token::HexStringLiteral(_)
-            | Token::SingleQuotedByteStringLiteral(_)
-            | Token::LParen
-            | Token::RParen
-            | Token::RBracket
-            | Token::Period
-            | Token::SemiColon
-            | Token::EOF
-    )
 }
 
 /// The parser's complaint in PostgreSQL's words, with the position its text names.

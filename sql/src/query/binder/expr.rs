@@ -112,7 +112,8 @@ impl Binder<'_> {
             }
             ExprKind::SubLink(subquery) => Some(self.subquery(subquery, expr.ty)?),
             ExprKind::Case(case) => Some(self.case(case, expr.ty)?),
-            ExprKind::Coalesce(parts) => {
+            // DataFusion writes each part but the last twice, so nested ones would double with each level.
+            ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
                 let (parts, form) = unified(self.scalars(parts)?, expr.ty)?;
                 Some(Held { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
             }
@@ -400,6 +401,10 @@ fn name_of(expr: &Expr) -> &'static str {
         ExprKind::CoerceViaIo(..) => "cast",
         _ => "expression",
     }
+}
+
+fn has_coalesce(expr: &Expr) -> bool {
+    expr.find(0, &mut |expr, depth| (depth == 0 && matches!(expr.kind, ExprKind::Coalesce(_))).then_some(())).is_some()
 }
 
 fn is_row(oid: u32) -> bool {

@@ -1,0 +1,199 @@
+//! Bounds the chains of operators in a statement, before it is parsed. PURE.
+//!
+//! The parser reads `a + b + c` in a loop, so its recursion limit does not see the depth of that tree. All later steps recurse.
+//! The chains along one path into parentheses add up. Operands that stand side by side do not.
+
+use catalog::error::{SqlError, SqlResult};
+use sqlparser::{
+    keywords::Keyword,
+    tokenizer::{Token, TokenWithSpan},
+};
+
+/// Most operators, and most casts, along a path. DataFusion's planner takes time cubic in their number.
+const MAX_TERMS: usize = 100;
+/// Most comparisons, and most ANDs and ORs, along a path.
+const MAX_CONDITIONS: usize = 1000;
+/// Most UNIONs, INTERSECTs and EXCEPTs of a statement: each has all before it on its left.
+const MAX_SET_OPERATIONS: usize = 100;
+/// Most open groups. The parser's own limit is lower.
+const MAX_GROUPS: usize = 1000;
+
+/// The kinds of operators. Each is a position in [`Lengths`].
+#[derive(Clone, Copy)]
+enum Kind {
+    Term,
+    Cast,
+    Comparison,
+    /// AND or OR.
+    Link,
+}
+
+type Lengths = [usize; 4];
+
+const LIMITS: Lengths = [MAX_TERMS, MAX_TERMS, MAX_CONDITIONS, MAX_CONDITIONS];
+
+/// What stands in parentheses, in brackets, or in a CASE.
+#[derive(Default)]
+struct Group {
+    is_case: bool,
+    /// The next AND belongs to a BETWEEN.
+    is_between: bool,
+    /// The operators of the present chain.
+    own: Lengths,
+    /// The longest paths into that chain's groups.
+    inner: Lengths,
+    /// The longest paths so far.
+    longest: Lengths,
+}
+
+impl Group {
+    fn add(&mut self, kind: Kind) {
+        self.own[kind as usize] += 1;
+    }
+
+    /// Ends the chains of the first `kinds` kinds.
+    fn end_chains(&mut self, kinds: usize) {
+        for at in 0..kinds {
+            self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);
+            (self.own[at], self.inner[at]) = (0, 0);
+        }
+    }
+
+    fn end_item(&mut self) {
+        self.end_chains(LIMITS.len());
+    }
+
+    fn word(&mut self, keyword: Keyword) {
+        use Keyword as K;
+        match keyword {
+            K::WHEN | K::THEN | K::ELSE => self.end_item(),
+            K::AND if self.is_between => self.is_between = false,
+            K::AND | K::OR => {
+                self.end_chains(Kind::Link as usize);
+                self.add(Kind::Link);
+            }
+            K::IS | K::COLLATE | K::AT => self.add(Kind::Cast),
+            K::BETWEEN => {
+                self.is_between = true;
+                self.add(Kind::Comparison);
+            }
+            K::IN | K::LIKE | K::ILIKE | K::SIMILAR | K::OVERLAPS | K::OPERATOR => self.add(Kind::Comparison),
+            // The parser also takes these operators of other dialects.
+            K::XOR | K::DIV | K::REGEXP | K::RLIKE | K::GLOB | K::MATCH | K::MEMBER => self.add(Kind::Comparison),
+            _ => {}
+        }
+    }
+}
+
+/// The open groups. `outer` ends with the parent of `present`.
+#[derive(Default)]
+struct Groups {
+    outer: Vec<Group>,
+    present: Group,
+}
+
+impl Groups {
+    fn open(&mut self, is_case: bool) {
+        self.outer.push(std::mem::replace(&mut self.present, Group { is_case, ..Group::default() }));
+    }
+
+    fn close(&mut self) {
+        let Some(parent) = self.outer.pop() else { return };
+        let mut closed = std::mem::replace(&mut self.present, parent);
+        closed.end_item();
+        self.present.inner = std::array::from_fn(|at| self.present.inner[at].max(closed.longest[at]));
+    }
+}
+
+/// 54001 for a statement with too long a chain. The count errs on the high side.
+pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
+    let (mut groups, mut sets, mut follows_period) = (Groups::default(), 0, false);
+    for token in tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
+        match token {
+            Token::Comma => groups.present.end_item(),
+            Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => {
+                groups.present.add(Kind::Comparison);
+            }
+            Token::DoubleColon => groups.present.add(Kind::Cast),
+            Token::LParen => groups.open(false),
+            Token::LBracket => {
+                groups.present.add(Kind::Cast);
+                groups.open(false);
+            }
+            Token::RParen | Token::RBracket => groups.close(),
+            // After a period a keyword is a name.
+            Token::Word(word) if word.quote_style.is_none() && !follows_period => match word.keyword {
+                Keyword::CASE => groups.open(true),
+                Keyword::END if groups.present.is_case => groups.close(),
+                Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => sets += 1,
+                keyword => groups.present.word(keyword),
+            },
+            token if is_operator(token) => groups.present.add(Kind::Term),
+            _ => {}
+        }
+        follows_period = *token == Token::Period;
+        if groups.outer.len() > MAX_GROUPS {
+            return Err(SqlError::too_complex());
+        }
+    }
+    (0..groups.outer.len()).for_each(|_| groups.close());
+    groups.present.end_item();
+    let is_long = groups.present.longest.iter().zip(LIMITS).any(|(length, limit)| *length > limit);
+    if is_long || sets > MAX_SET_OPERATIONS { Err(SqlError::too_complex()) } else { Ok(()) }
+}
+
+/// Neither a word, nor a value, nor punctuation.
+fn is_operator(token: &Token) -> bool {
+    !matches!(
+        token,
+        Token::Word(_)
+            | Token::Number(..)
+            | Token::Placeholder(_)
+            | Token::SingleQuotedString(_)
+            | Token::EscapedStringLiteral(_)
+            | Token::NationalStringLiteral(_)
+            | Token::UnicodeStringLiteral(_)
+            | Token::DollarQuotedString(_)
+            | Token::HexStringLiteral(_)
+            | Token::SingleQuotedByteStringLiteral(_)
+            | Token::Period
+            | Token::SemiColon
+            | Token::EOF
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
+
+    use super::*;
+
+    fn is_taken(text: &str) -> bool {
+        check(&Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().unwrap()).is_ok()
+    }
+
+    #[test]
+    fn operands_side_by_side_do_not_add_up() {
+        assert!(is_taken(&format!("true{}", " OR (j ->> 'a' = 'x' AND n + 1 > -2)".repeat(900))));
+        assert!(is_taken(&format!("CASE{} END", " WHEN a + 1 = 2 THEN b * 2".repeat(2000))));
+        assert!(is_taken(&format!("a IN (1{})", ", -1".repeat(5000))));
+        assert!(is_taken(&format!("0{}", " + (a * b * c)".repeat(90))));
+    }
+
+    #[test]
+    fn chains_along_a_path_add_up() {
+        let sum = " + 1".repeat(MAX_TERMS / 2 + 1);
+        assert!(is_taken(&format!("f(a{sum}, b{sum})")));
+        for long in [
+            format!("f(a{sum}, 1){sum}"),
+            format!("(a{sum} OR b){sum}"),
+            format!("CASE WHEN a{sum} THEN 1 END{sum}"),
+            format!("a{sum} + t.or{sum}"),
+            format!("a{sum} BETWEEN 1 AND 2{sum}"),
+            format!("a{}", " IN (b)".repeat(MAX_CONDITIONS + 1)),
+            format!("a{}", " OR b".repeat(MAX_CONDITIONS + 1)),
+        ] {
+            assert!(!is_taken(&long), "{long}");
+        }
+    }
+}
