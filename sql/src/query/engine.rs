@@ -31,7 +31,7 @@ use datafusion::{
 use tokio::runtime::Handle;
 
 use super::{
-    binder::RowsPlanner, lazy, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment,
+    binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment, short_circuit,
     values::ValuesPlanner,
 };
 
@@ -244,7 +244,7 @@ pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<
         Arc::new(OrderedPlanner),
         Arc::new(RowsPlanner),
     ]);
-    let guarded = lazy::short_circuit(plan)?;
+    let guarded = short_circuit::rewrite(plan)?;
     fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(plan), &state).await?)
 }
 

@@ -139,7 +139,7 @@ async fn attempt(
             true => bound.start_in_company(work.reader.clone()).await?,
             false => bound.start(work.reader.clone()).await?,
         };
-        let may_run_again = bound.aggregates() && !plan.volatile && !plan.calls;
+        let may_run_again = bound.has_aggregate_or_window() && !plan.volatile && !plan.calls;
         return Ok(Given::Stream(if may_run_again { rows.primed().await? } else { rows }, bound.forms));
     };
     // Later statements of a function, and checks of constraints, read at a snapshot that is older than a load.

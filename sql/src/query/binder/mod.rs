@@ -20,6 +20,7 @@
 //! | `function` | PostgreSQL's functions in DataFusion's expressions |
 //! | `subquery` | subqueries in expressions |
 //! | `group`, `window`, `sets` | GROUP BY, windows, UNION and its kin, DISTINCT |
+//! | `summand` | the bound on what float sums take |
 //! | `rows` | all of a query's clauses behind FROM, by `pg` |
 //! | `write` | the rows that DML changes |
 //! | `locks` | FOR UPDATE |
@@ -160,7 +161,7 @@ impl Plan {
     }
 
     /// Whether the plan has an aggregate or a window, which mostly reads its whole input before its first row.
-    pub fn aggregates(&self) -> bool {
+    pub fn has_aggregate_or_window(&self) -> bool {
         self.logical
             .exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Window(_))))
             .unwrap_or(false)

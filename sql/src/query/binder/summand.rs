@@ -46,7 +46,8 @@ impl ScalarUDFImpl for Summand {
         if column.values().iter().fold(false, |found, value| found | is_large(*value))
             && column.iter().flatten().any(is_large)
         {
-            return Err(external(SqlError::unsupported("a sum of floats beyond 1e144, over columns,")));
+            let error = SqlError::unsupported("a sum of floats beyond 1e144, over columns,");
+            return Err(external(error.with_hint("Cast the argument to numeric.")));
         }
         Ok(arguments.args[0].clone())
     }

@@ -32,7 +32,7 @@ use super::binder::may_fail;
 const MOST_NODES: usize = 4096;
 
 /// The plan with short-circuit evaluation. `None` for a plan that needs no change.
-pub fn short_circuit(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+pub fn rewrite(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
     let stop = |found| Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
     let search = plan.apply_with_subqueries(|node| {
         node.apply_expressions(|expr| stop(expr.exists(|expr| Ok(needs_guard(expr)))?))
