@@ -88,8 +88,7 @@ pub struct NodeConfig {
     pub verify_every: Duration,
     /// What PD strives for, when this node is PD; the same on every node.
     pub rules: ::pd::Rules,
-    /// An invariant of PD's to break.
-    #[cfg(feature = "planted-bugs")]
+    /// An invariant of PD's to break; without effect unless the feature `planted-bugs` is on.
     pub planted: Option<::pd::Planted>,
 }
 

@@ -80,7 +80,6 @@ pub struct Now {
 }
 
 /// Invariants that a test may break on purpose.
-#[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// The timestamp window is used without being persisted first: a new PD may go backward.

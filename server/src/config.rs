@@ -10,12 +10,11 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use platform::DEFAULT_LISTEN;
+use platform::tls::TlsFiles;
 use serde::Deserialize;
 
-use crate::{memory::Budget, tls::TlsFiles};
-
-/// Of `--listen`, and of `--endpoint` in the commands that call a node.
-pub const DEFAULT_LISTEN: &str = "127.0.0.1:26257";
+use crate::memory::Budget;
 
 /// Sessions a node accepts. A session is a task and some buffers, so the bound is about the memory of their
 /// queries; PostgreSQL's default is 100 because it forks.

@@ -16,6 +16,13 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use platform::{
+    channels::Socket,
+    tls::{
+        self,
+        certificate::{CertificateRole, Subject},
+    },
+};
 use proto::wire::{ClusterStatusResponse, RegionStatus, StoreStatus};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -26,11 +33,6 @@ use crate::{
     lobby::{self, Guest, Lobby},
     metrics,
     process::Server,
-    rpc::channels::Socket,
-    tls::{
-        self,
-        certificate::{CertificateRole, Subject},
-    },
 };
 
 /// Connections of browsers, probes and scrapers. They never leave the lobby.

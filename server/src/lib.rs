@@ -16,24 +16,21 @@
 //!                            process: opens, starts and drains all of it
 //! ```
 //!
-//! Everything that touches the world is here and only here: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks
-//! ([`clock`]), the data directory ([`data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
+//! Everything that touches the world is here or in `platform`: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks
+//! ([`platform::clock`]), the data directory ([`platform::data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
 //! below run unchanged in the simulator, over simulated doors.
 //!
 //! Not done here: decisions. What a statement means is `sql`'s, where a key lives is `kv`'s, who leads is
 //! `raftstore`'s, what should move is `pd`'s.
 //!
-//! Every connection waits in its port's [`lobby`] until [`tls`] or a login has shown who the client is.
+//! Every connection waits in its port's [`lobby`] until [`platform::tls`] or a login has shown who the client is.
 
 // A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
 #![recursion_limit = "256"]
 
-mod background;
 pub mod backup;
 pub mod cli;
-pub mod clock;
 pub mod config;
-pub mod data_dir;
 pub mod http;
 pub mod lobby;
 pub mod logging;
@@ -42,4 +39,3 @@ pub mod metrics;
 pub mod pgwire;
 pub mod process;
 pub mod rpc;
-pub mod tls;

@@ -12,10 +12,9 @@ use std::{
 
 use kv::Clock;
 use parking_lot::Mutex;
+use platform::clock::SystemClock;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-
-use crate::clock::SystemClock;
 
 /// A client that has not said who it is by then is sent away.
 pub const DEADLINE: Duration = Duration::from_secs(15);

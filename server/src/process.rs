@@ -16,6 +16,13 @@ use anyhow::Context;
 use kv::Clock;
 use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads};
 use parking_lot::Mutex;
+use platform::{
+    background,
+    channels::Channels,
+    clock::{SystemClock, Tasks, cpu_probe},
+    data_dir::DataDir,
+    tls::Tls,
+};
 use proto::{StoreId, wire::ClusterStatusResponse};
 use raftstore::{StoreConfig, engine::rocks::RocksEngine, log::files::FileLog};
 use sql::{
@@ -29,14 +36,10 @@ use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
 use crate::{
-    background,
-    clock::{SystemClock, Tasks, cpu_probe},
     config::NodeSettings,
-    data_dir::DataDir,
     http, lobby,
     pgwire::{DoorConfig, Phase, SqlDoor},
-    rpc::{channels::Channels, client::GrpcRpc, server, services::Services, streams::RaftStreams},
-    tls::Tls,
+    rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
 };
 
 /// The node is not ready when PD has not renewed its catalog lease for so long. An election of PD's leader fits in.
@@ -105,7 +108,7 @@ impl Server {
         engine::limit(Limits {
             folder: Some(data_dir.spill()?),
             memory_bytes: settings.memory.queries(),
-            background: Some(background::runtime().context("starting background threads")?),
+            background: Some(background::runtime(sql::THREAD_STACK_BYTES).context("starting background threads")?),
             ..Limits::default()
         });
         let ports = Ports {
@@ -231,9 +234,14 @@ impl Server {
         tracing::info!(address, "draining: sessions end, leaderships move");
         self.door.drain(SESSION_GRACE).await;
         self.node.drain(LEADER_GRACE).await;
+        self.stop();
+        tracing::info!(address, "the node has stopped");
+    }
+
+    /// Closes the gRPC port and stops the store's threads, without waiting for sessions or moving leaderships.
+    pub fn stop(&self) {
         self.stopping.send_replace(true);
         self.threads.stop();
-        tracing::info!(address, "the node has stopped");
     }
 }
 
@@ -258,6 +266,7 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
         caches: settings.memory.caches(),
         verify_every: settings.verify_every,
         rules: settings.placement.rules(),
+        planted: None,
     }
 }
 

@@ -18,6 +18,7 @@
 
 pub mod cluster;
 pub mod diff;
+pub mod known_failures;
 pub mod ports;
 pub mod postgres;
 pub mod power;

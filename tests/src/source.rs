@@ -18,7 +18,8 @@ pub struct SourceFile {
 /// shared, may be gone.
 pub fn root() -> PathBuf {
     let here = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&here).parent().expect("the crate lies in the root").to_path_buf()
+    let root = Path::new(&here).ancestors().find(|folder| folder.join("Cargo.lock").exists());
+    root.expect("the crate lies in the workspace").to_path_buf()
 }
 
 /// Every text file that git tracks or would track, sorted by path. Binary files are left out.

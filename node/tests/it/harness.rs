@@ -198,7 +198,6 @@ impl Host {
             client: kv::ClientConfig::default(),
             verify_every: Duration::from_millis(200),
             rules: Default::default(),
-            #[cfg(feature = "planted-bugs")]
             planted: None,
         };
         let drivers = Drivers {

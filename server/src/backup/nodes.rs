@@ -8,20 +8,17 @@ use std::{
 use anyhow::bail;
 use bytes::Bytes;
 use kv::{Clock, MonotonicClock};
+use platform::{
+    MESSAGE_BYTES_MAX,
+    channels::{Channels, reason},
+    clock::SystemClock,
+    stubs::{admin_client::AdminClient, backup_client::BackupClient},
+};
 use proto::{
     KeyRange,
     wire::{ClusterStatusResponse, RegionStatus, ScanRegionsRequest, StoreState},
 };
 use tonic::{Code, Response, Status, transport::Channel};
-
-use crate::{
-    clock::SystemClock,
-    rpc::{
-        MESSAGE_BYTES_MAX,
-        channels::{Channels, reason},
-        stubs::{admin_client::AdminClient, backup_client::BackupClient},
-    },
-};
 
 /// A call is repeated for so long. Elections and restarts fit in, and the backup's hold lasts longer.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -9,9 +9,9 @@ use object_store::{
     ObjectStore, ObjectStoreExt, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
     local::LocalFileSystem, path::Path, prefix::PrefixStore,
 };
+use platform::clock::on_thread;
 
 use super::format::{FileEntry, Manifest};
-use crate::clock::on_thread;
 
 /// A directory, or a prefix in a bucket.
 pub struct Storage {

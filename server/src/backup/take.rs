@@ -6,6 +6,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use kv::{Clock, MonotonicClock};
+use platform::clock::SystemClock;
 use proto::{
     KeyRange,
     wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
@@ -17,7 +18,6 @@ use super::{
     format::{FORMAT, FileEntry, Manifest},
     nodes::service,
 };
-use crate::clock::SystemClock;
 
 /// Ranges that are exported at once.
 const WORKERS: usize = 2;

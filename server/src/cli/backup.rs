@@ -2,17 +2,15 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use platform::stubs::admin_client::AdminClient;
 use proto::{Timestamp, wire::ClusterStatusRequest};
 use serde_json::{Value, json};
-
-use super::{
+use tools::{
     output::{Output, Table},
     remote::{Remote, said},
 };
-use crate::{
-    backup::{self, Nodes, Storage, format::Manifest},
-    rpc::stubs::admin_client::AdminClient,
-};
+
+use crate::backup::{self, Nodes, Storage, format::Manifest};
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
 

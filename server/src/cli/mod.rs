@@ -1,17 +1,21 @@
 //! The command line: one binary is a laptop database, a node of a cluster, and the tool to look at it.
 
 mod backup;
-mod cert;
-mod ctl;
 mod demo;
-mod output;
-mod remote;
 mod start;
-mod workload;
 
 use clap::{Parser, Subcommand};
+use tools::{
+    cert,
+    ctl::{self, CtlOptions},
+    remote,
+    workload::{self, WorkloadOptions},
+};
 
-pub use self::{ctl::CtlOptions, demo::DemoOptions, start::StartCommand, workload::WorkloadOptions};
+pub use self::{
+    demo::DemoOptions,
+    start::{StartCommand, runtime},
+};
 
 /// A PostgreSQL-wire, distributed SQL database.
 #[derive(Debug, Parser)]

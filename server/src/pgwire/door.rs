@@ -12,6 +12,10 @@ use std::{
 
 use futures::FutureExt;
 use parking_lot::Mutex;
+use platform::{
+    clock::{Tasks, panic_message},
+    tls::{self, Tls},
+};
 use sql::{Gateway, SqlError, SqlState, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -26,11 +30,7 @@ use super::{
     login::{self, Caller},
     wire::{MessageBudget, Wire},
 };
-use crate::{
-    clock::{Tasks, panic_message},
-    lobby::{Guest, Lobby},
-    tls::{self, Tls},
-};
+use crate::lobby::{Guest, Lobby};
 
 /// Places in the lobby beyond the limit of sessions: for CancelRequests, and for clients that deserve a reason.
 const EXTRA_GUESTS: usize = 256;

@@ -23,6 +23,7 @@ use pgwire::{
         startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
     },
 };
+use platform::clock::SystemClock;
 use sql::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -33,7 +34,7 @@ use super::{
     greeting::{self, NoSession},
     wire::Wire,
 };
-use crate::{clock::SystemClock, lobby::Guest};
+use crate::lobby::Guest;
 
 /// Who is at the other end of a socket.
 #[derive(Debug)]

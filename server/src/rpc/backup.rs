@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use kv::Run;
+use platform::{clock::on_thread, stubs::backup_server::Backup};
 use proto::{
     Timestamp,
     wire::{
@@ -13,11 +14,8 @@ use proto::{
 };
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{
-    services::{Answer, Services, done, sql_status},
-    stubs::backup_server::Backup,
-};
-use crate::{backup::format, clock::on_thread};
+use super::services::{Answer, Services, done, sql_status};
+use crate::backup::format;
 
 async fn packed(run: Run) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))

@@ -109,14 +109,12 @@ mod tests {
     use tonic::{Request, transport::Channel};
 
     use super::*;
-    use crate::{
+    use platform::{
+        channels::Channels,
         clock::Tasks,
-        rpc::{
-            channels::Channels,
-            stubs::{
-                kv_client::KvClient,
-                kv_server::{Kv, KvServer},
-            },
+        stubs::{
+            kv_client::KvClient,
+            kv_server::{Kv, KvServer},
         },
     };
 

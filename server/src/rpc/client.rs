@@ -4,18 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use node::{CallError, NodeRpc};
+use platform::{
+    MESSAGE_BYTES_MAX,
+    channels::{Channels, reason, was_never_sent},
+    stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
+};
 use proto::wire::{
     AcceptRequest, AcceptResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse, PdRequest, PdResponse,
     ProbeRequest, ProbeResponse, RequestHeader, VerifyRequest, VerifyResponse,
 };
 use tonic::{Response, Status, transport::Channel};
 
-use super::{
-    MESSAGE_BYTES_MAX,
-    call_streams::CallStreams,
-    channels::{Channels, reason, was_never_sent},
-    stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
-};
+use super::call_streams::CallStreams;
 
 /// A call whose header names no deadline ends after this: longer than an election, so that what waits for one gets its answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

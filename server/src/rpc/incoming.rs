@@ -8,6 +8,10 @@ use std::{
 };
 
 use futures::{Stream, StreamExt, stream};
+use platform::{
+    channels::Socket,
+    tls::{self, Tls, certificate::CertificateRole},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -16,11 +20,7 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
-use super::channels::Socket;
-use crate::{
-    lobby::{self, Guest, Lobby},
-    tls::{self, Tls, certificate::CertificateRole},
-};
+use crate::lobby::{self, Guest, Lobby};
 
 /// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs two to each other node.
 const CONNECTIONS: usize = 2048;

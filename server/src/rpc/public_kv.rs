@@ -9,6 +9,7 @@ use kv::{
     space::{Mode, Namespace, ScanQuery},
 };
 use node::PublicKv as Core;
+use platform::{clock::SystemClock, stubs::public_kv_server::PublicKv};
 use proto::wire::{
     self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
     ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
@@ -16,8 +17,7 @@ use proto::wire::{
 };
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
-use super::{services::Services, stubs::public_kv_server::PublicKv};
-use crate::clock::SystemClock;
+use super::services::Services;
 
 /// At the deadline itself the transport cuts the call off, and says CANCELLED: this much before it we say what it is.
 const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);

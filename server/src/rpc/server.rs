@@ -3,20 +3,22 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use tokio::{net::TcpListener, sync::watch};
-use tonic::{service::interceptor::InterceptedService, transport::Server};
-
-use super::{
+use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
-    incoming::{Demand, admitted},
-    services::Services,
     stubs::{
         admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer, kv_server::KvServer,
         pd_server::PdServer, public_kv_server::PublicKvServer, raft_server::RaftServer,
     },
+    tls::{Tls, certificate::CertificateRole},
 };
-use crate::tls::{Tls, certificate::CertificateRole};
+use tokio::{net::TcpListener, sync::watch};
+use tonic::{service::interceptor::InterceptedService, transport::Server};
+
+use super::{
+    incoming::{Demand, admitted},
+    services::Services,
+};
 
 /// Calls under way on one connection: a node's sessions share one. Past it callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;

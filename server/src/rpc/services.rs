@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use kv::{Pd as _, PdError};
 use node::Node;
+use platform::stubs::{
+    admin_server::Admin, founding_server::Founding, kv_server::Kv, pd_server::Pd, raft_server::Raft,
+};
 use proto::{
     KeyRange,
     wire::{
@@ -22,7 +25,6 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 use super::{
     call_streams::{Answers, answers},
     snapshots,
-    stubs::{admin_server::Admin, founding_server::Founding, kv_server::Kv, pd_server::Pd, raft_server::Raft},
 };
 use crate::pgwire::SqlDoor;
 

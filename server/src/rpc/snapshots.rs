@@ -11,6 +11,7 @@
 use std::{sync::Arc, time::Duration};
 
 use kv::Clock;
+use platform::{channels::Channels, clock::SystemClock, stubs::raft_client::RaftClient};
 use proto::wire::{SnapshotChunk, SnapshotHead, snapshot_chunk::Kind};
 use raftstore::{
     MonotonicClock,
@@ -20,9 +21,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
-
-use super::{channels::Channels, stubs::raft_client::RaftClient};
-use crate::clock::SystemClock;
 
 /// Blocks read before the connection takes them: one is sent while the next is read.
 const BLOCKS_AHEAD: usize = 2;
@@ -135,9 +133,9 @@ mod tests {
     use tonic::{Request, Response, Status};
 
     use super::*;
-    use crate::{
+    use platform::{
         clock::Tasks,
-        rpc::stubs::raft_server::{Raft, RaftServer},
+        stubs::raft_server::{Raft, RaftServer},
     };
 
     /// A store's door for snapshots.

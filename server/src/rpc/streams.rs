@@ -23,19 +23,19 @@ use futures::Stream;
 use kv::Clock;
 use node::FrameSender;
 use parking_lot::Mutex;
+use platform::{
+    MESSAGE_BYTES_MAX,
+    channels::{Channels, is_tls_fault, reason},
+    clock::{SystemClock, Tasks},
+    inline::InlineTasks,
+    stubs::raft_client::RaftClient,
+};
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
 use raftstore::snapshot::Outgoing;
 use tokio::sync::mpsc;
 use tonic::{Status, transport::Channel};
 
-use super::{
-    MESSAGE_BYTES_MAX,
-    channels::{Channels, is_tls_fault, reason},
-    inline::InlineTasks,
-    snapshots,
-    stubs::raft_client::RaftClient,
-};
-use crate::clock::{SystemClock, Tasks};
+use super::snapshots;
 
 /// Frames that may wait for a stream: a second's worth of traffic under load. What waits longer than that helps nobody.
 const QUEUE_FRAMES: usize = 4096;
@@ -202,9 +202,9 @@ fn take_more(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::stubs::raft_server::{Raft, RaftServer};
     use bytes::Bytes;
     use futures::StreamExt;
+    use platform::stubs::raft_server::{Raft, RaftServer};
     use proto::wire::{RaftStreamClosed, SnapshotChunk, SnapshotReceived, VerifyRequest, VerifyResponse};
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::{Request, Response, Status, Streaming};

@@ -2,10 +2,8 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use server::{
-    pgwire::DoorConfig,
-    tls::{Tls, TlsFiles},
-};
+use platform::tls::{Tls, TlsFiles};
+use server::pgwire::DoorConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,

@@ -7,10 +7,7 @@
 
 use arrow::error::ArrowError;
 use catalog::error::{SqlError, SqlState};
-use datafusion::{
-    common::{DataFusionError, SchemaError, TableReference},
-    sql::sqlparser::parser::ParserError,
-};
+use datafusion::common::{DataFusionError, SchemaError, TableReference};
 
 /// Lets our functions fail inside DataFusion.
 pub fn external(error: SqlError) -> DataFusionError {
@@ -32,7 +29,6 @@ pub fn from_datafusion(error: DataFusionError) -> SqlError {
         DataFusionError::Shared(shared) => from_shared(&shared),
         DataFusionError::ArrowError(arrow, _) => from_arrow(*arrow),
         DataFusionError::SchemaError(schema, _) => from_schema(*schema),
-        DataFusionError::SQL(parser, _) => from_parser(*parser),
         DataFusionError::NotImplemented(what) => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, what),
         DataFusionError::Plan(message) => from_plan_message(message),
         DataFusionError::ResourcesExhausted(what) => out_of_memory(what),
@@ -141,13 +137,6 @@ fn from_schema(error: SchemaError) -> SqlError {
 
 fn duplicate_alias(table: &str) -> SqlError {
     SqlError::new(SqlState("42712"), format!("table name \"{table}\" specified more than once"))
-}
-
-fn from_parser(error: ParserError) -> SqlError {
-    match error {
-        ParserError::TokenizerError(message) | ParserError::ParserError(message) => SqlError::syntax(message),
-        ParserError::RecursionLimitExceeded => SqlError::too_complex(),
-    }
 }
 
 /// Planner messages carry no kind; PostgreSQL's SQLSTATEs are found by what they say.

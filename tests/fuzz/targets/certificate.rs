@@ -1,7 +1,7 @@
 //! A peer's certificate, and the PEM files of `--certs-dir`.
 #![no_main]
 
-#[path = "../../../server/src/tls/certificate.rs"]
+#[path = "../../../server/platform/src/tls/certificate.rs"]
 mod certificate;
 
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};

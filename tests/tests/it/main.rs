@@ -18,17 +18,14 @@ mod observed;
 mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;
-mod psql;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod public_kv;
 mod recovery;
 mod refusals;
 mod regions;
-mod schedules;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
-mod slt;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod tidy;

@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::StreamExt as _;
+use platform::stubs::public_kv_client::PublicKvClient;
 use proto::wire::{
     CompareAndSwapRequest, CreateNamespaceRequest, KeyChange, ListRequest, Namespace, NamespaceMode, ReadRequest,
     WriteRequest,
 };
-use server::rpc::stubs::public_kv_client::PublicKvClient;
 use tests::{
     cluster::{Cluster, Node},
     wait,

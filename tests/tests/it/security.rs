@@ -3,11 +3,12 @@
 use std::{process::Command, sync::Arc};
 
 use anyhow::Result;
-use proto::wire;
-use server::{
-    rpc::{channels::Channels, stubs},
+use platform::{
+    channels::Channels,
+    stubs,
     tls::{Tls, TlsFiles},
 };
+use proto::wire;
 use tests::cluster::{Cluster, binary, output, rows};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::{

@@ -34,9 +34,9 @@ impl Bug {
             _ => kv::planted::Plant::default(),
         }
     }
-    #[cfg(feature = "planted-bugs")]
     pub(super) fn of_pd(self) -> Option<pd::Planted> {
         match self {
+            #[cfg(feature = "planted-bugs")]
             Bug::Pd(bug) => Some(bug),
             _ => None,
         }

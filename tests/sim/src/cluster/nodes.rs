@@ -145,7 +145,6 @@ impl<T: Tenant> Nodes<T> {
             caches: blocks::LIMITS,
             verify_every: Duration::ZERO,
             rules: bug.rules(cluster.software.rules.clone()),
-            #[cfg(feature = "planted-bugs")]
             planted: bug.of_pd(),
         }
     }

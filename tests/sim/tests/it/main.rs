@@ -3,6 +3,5 @@
 #[cfg(feature = "planted-bugs")]
 mod planted;
 mod runtime;
-#[cfg(not(feature = "planted-bugs"))]
 mod suite;
 mod verify;

@@ -21,9 +21,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("catalog", &["proto", "kv", "pg"]),
     ("sql", &["proto", "kv", "pg", "catalog"]),
     ("history", &[]),
-    ("server", &["proto", "raftstore", "kv", "pd", "node", "sql", "history"]),
+    ("platform", &["proto", "raftstore", "kv", "node"]),
+    ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
+    ("server", &["proto", "raftstore", "kv", "pd", "node", "sql", "platform", "tools"]),
+    ("scripts", &["server", "tests"]),
     ("sim", &["proto", "raftstore", "kv", "pd", "node", "sql", "history"]),
-    ("tests", &["proto", "raftstore", "kv", "pd", "node", "sql", "history", "server", "sim"]),
+    ("tests", &["proto", "raftstore", "kv", "pd", "node", "sql", "history", "platform", "sim"]),
 ];
 
 /// Outside crates that only the named crates may link, and why.
@@ -35,7 +38,11 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ),
     ("arrow", &["catalog", "sql", "server"], "rows are bytes below sql"),
     ("pgwire", &["server"], "only server knows the PostgreSQL wire"),
-    ("tonic", &["server", "tests"], "only server has sockets, and tests are clients"),
+    (
+        "tonic",
+        &["platform", "tools", "server", "tests"],
+        "only the crates under server/ have sockets, and tests are clients",
+    ),
     ("axum", &["server"], "only server has sockets"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
     ("raft-engine", &["raftstore"], "one door to the disk"),
@@ -185,7 +192,7 @@ fn the_simulator_has_sql_on_demand() {
     assert_eq!(dependency("sim", "sql")["optional"], true, "sim links sql only with its feature `sql`");
     let features = dependency("tests", "sim")["features"].clone();
     assert!(
-        features.as_array().is_some_and(|features| features.iter().any(|f| f == "sql")),
-        "tests turns sim's feature `sql` on: without it the suites in SQL are left out without a word"
+        features.as_array().is_some_and(|features| features == &["sql", "planted-bugs"]),
+        "tests turns sim's features on: without them the suites in SQL and the planted bugs are left out without a word"
     );
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{bail, ensure};
 use kv::Clock;
+use platform::clock::SystemClock;
 use proto::{
     keyspace,
     wire::{KeyRange, Region, ReplicaDifference, VerifyOutcome, VerifyRegionRequest, VerifyRegionResponse},
@@ -10,10 +11,7 @@ use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
 use super::{Client, LOOK_AGAIN_AFTER, Patience, hex, region, said};
-use crate::{
-    cli::output::{Output, Table},
-    clock::SystemClock,
-};
+use crate::output::{Output, Table};
 
 /// How long one answer may wait.
 const WAIT_MS: u64 = 2_000;

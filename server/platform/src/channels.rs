@@ -13,8 +13,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::inline::Executor;
-use crate::tls::Tls;
+use crate::{inline::Executor, tls::Tls};
 
 /// On loopback and in a data centre a connection is there in milliseconds; a host that takes longer is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,7 +54,7 @@ impl Channels {
     }
 
     /// A connection that is not shared, whose tasks run on `executor`.
-    pub(super) fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
+    pub fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
         Ok(self.lazily(address, endpoint(address)?.executor(executor)))
     }
 
@@ -124,7 +123,7 @@ pub fn is_tls_fault(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::stubs::admin_client::AdminClient;
+    use crate::stubs::admin_client::AdminClient;
     use proto::wire::ClusterStatusRequest;
 
     #[tokio::test]

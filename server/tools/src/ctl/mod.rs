@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use kv::Clock;
+use platform::{MESSAGE_BYTES_MAX, clock::SystemClock, stubs::admin_client::AdminClient};
 use proto::wire::{OperatorState, OperatorStatus, OperatorsRequest, Peer};
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
@@ -23,10 +24,6 @@ use tonic::transport::Channel;
 use super::{
     output::Output,
     remote::{Remote, said},
-};
-use crate::{
-    clock::SystemClock,
-    rpc::{MESSAGE_BYTES_MAX, stubs::admin_client::AdminClient},
 };
 
 /// A node that does not answer in this time is reported as such.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clap::Subcommand;
 use kv::Clock;
 use node::recovery::{Stopped, Wishes, plan};
+use platform::{clock::SystemClock, data_dir::DataDir};
 use prost::Message;
 use proto::{
     StoreId,
@@ -26,11 +27,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::hex;
-use crate::{
-    cli::output::{Output, Table},
-    clock::SystemClock,
-    data_dir::DataDir,
-};
+use crate::output::{Output, Table};
 
 /// First line of a survey's file.
 const SURVEY_HEAD: &[u8] = b"flaredb survey\n";

@@ -6,6 +6,7 @@ use anyhow::{Context, bail};
 use futures::future::join_all;
 use history::{Level, Outcome, Transaction};
 use kv::Clock;
+use platform::clock::{SystemClock, Tasks};
 use raftstore::{Instant, MonotonicClock};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -16,7 +17,6 @@ use super::{
     notes::Notes,
     session::{Attempt, Session, parse_dsn},
 };
-use crate::clock::{SystemClock, Tasks};
 
 /// Between two tries to connect, when no server answers.
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);

@@ -5,16 +5,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use kv::Clock;
+use platform::{channels::is_tls_fault, clock::SystemClock};
 use proto::wire::{ClusterStatusRequest, ClusterStatusResponse};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
 use super::{Client, LOOK_AGAIN_AFTER, Remote, leader, said};
-use crate::{
-    cli::output::{Output, Table},
-    clock::SystemClock,
-    rpc::channels::is_tls_fault,
-};
+use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {

@@ -68,13 +68,13 @@ pub fn pause(now: Instant) -> Option<Duration> {
 }
 
 /// One runtime for the process, with a thread for each core.
-pub fn runtime() -> std::io::Result<Handle> {
+pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime.handle().clone());
     }
     let mut builder = Builder::new_multi_thread();
-    builder.enable_all().thread_name("background").thread_stack_size(sql::THREAD_STACK_BYTES);
+    builder.enable_all().thread_name("background").thread_stack_size(stack_bytes);
     // Other systems would lower the priority of the whole process.
     if cfg!(target_os = "linux") {
         builder.on_thread_start(|| {

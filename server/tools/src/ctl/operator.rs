@@ -6,7 +6,7 @@ use proto::wire::{CancelOperatorRequest, OperatorState, OperatorStatus, Operator
 use serde_json::json;
 
 use super::{Client, said};
-use crate::cli::output::{Output, Table};
+use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OperatorVerb {

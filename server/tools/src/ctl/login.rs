@@ -8,7 +8,7 @@ use proto::wire::{ResetLoginRulesRequest, SetPasswordRequest};
 use serde_json::json;
 
 use super::{Client, said};
-use crate::cli::output::{Output, Table};
+use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LoginVerb {

@@ -3,6 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use platform::clock::SystemClock;
 use proto::{
     keyspace,
     wire::{
@@ -15,10 +16,7 @@ use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
 use super::{Client, Patience, ended, hex, leader, operator, said, verify};
-use crate::{
-    cli::output::{Output, Table},
-    clock::SystemClock,
-};
+use crate::output::{Output, Table};
 
 /// Regions of one answer; the list is fetched page by page.
 const REGIONS_PAGE: u32 = 1000;

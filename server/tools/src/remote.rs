@@ -4,17 +4,16 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context;
 use clap::Args;
+use platform::{
+    DEFAULT_LISTEN,
+    channels::{Channels, reason, was_never_sent},
+    tls::{Tls, TlsFiles},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
 use tonic::Status;
-
-use crate::{
-    config::DEFAULT_LISTEN,
-    rpc::channels::{Channels, reason, was_never_sent},
-    tls::{Tls, TlsFiles},
-};
 
 /// PostgreSQL's SSLRequest. Each port of a node answers these bytes in another way.
 const PROBE: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];

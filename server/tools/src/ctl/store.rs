@@ -3,15 +3,13 @@
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use kv::Clock;
+use platform::clock::SystemClock;
 use proto::wire::{GetStoresRequest, StoreChange, StoreChangeRequest, StoreChangeResponse, StoreState, StoreStatus};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
 use super::{Client, LOOK_AGAIN_AFTER, Patience, said};
-use crate::{
-    cli::output::{Output, Table},
-    clock::SystemClock,
-};
+use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreVerb {

@@ -5,9 +5,8 @@ use std::collections::HashMap;
 use anyhow::{Context, ensure};
 use history::{Level, Operation, Outcome};
 use parking_lot::Mutex;
+use platform::clock::Tasks;
 use tokio_postgres::{Client, Config, Error, NoTls, Row, Statement, types::ToSql};
-
-use crate::clock::Tasks;
 
 /// A server that does not take a connection in this time is passed over.
 const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -13,8 +13,8 @@
 //! ```
 //!
 //! Answers are rows (`1 | x`) and a count, or an SQLSTATE. Where FlareDB is meant to differ the line says
-//! `flaredb: …` beside PostgreSQL's `postgresql: …`, and prose above it why. A file that starts with `only postgresql` waits for
-//! something FlareDB does not have yet. `UPDATE_GOLDENFILES=1` writes PostgreSQL's answers into the files.
+//! `flaredb: …` beside PostgreSQL's `postgresql: …`, and prose above it why.
+//! `UPDATE_GOLDENFILES=1` writes PostgreSQL's answers into the files.
 //!
 //! Whether a session waits is asked, not guessed: PostgreSQL says who blocks whom (`pg_blocking_pids`); in FlareDB a row of
 //! `flaredb.locks` is not granted, and the transactions it waits for are open. A moment that lies between is not believed.
@@ -22,80 +22,52 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
-    path::PathBuf,
+    path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use tests::{cluster::Cluster, postgres::Postgres, source, wait};
+use tests::wait;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, SimpleQueryMessage};
+
+use crate::engine::{Engine, Instance};
 
 /// A statement that is neither done nor waits after so long hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How often in a row all that are not done must wait, before that is believed: a lock that was given up takes a moment to be
 /// somebody else's.
 const SURE: usize = 4;
-/// What the files make, children before parents.
-const TABLES: [&str; 3] = ["c", "p", "t"];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flaredb_behaves_as_the_schedules_say() {
-    let cluster = Cluster::start_ready(3).await;
-    // Sessions of several gateways: locks are nobody's private affair.
-    let nodes = cluster.nodes();
-    run_all("flaredb", async |at: usize| nodes[at % nodes.len()].connect().await.expect("a connection")).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn postgresql_behaves_as_the_schedules_say() {
-    let server = Postgres::start();
-    run_all("postgresql", async |_| server.connect().await.expect("a connection")).await;
-}
-
-fn files() -> Vec<PathBuf> {
-    let folder = std::fs::read_dir(source::root().join("tests/schedules")).expect("tests/schedules is readable");
-    let mut files: Vec<PathBuf> = folder.map(|entry| entry.expect("an entry").path()).collect();
-    files.sort();
-    assert!(!files.is_empty(), "there are files in tests/schedules");
-    files
-}
-
-/// All files on one engine; [`TABLES`] are gone after each.
-async fn run_all(engine: &'static str, connect: impl AsyncFn(usize) -> Client) {
-    let update = engine == "postgresql" && std::env::var_os("UPDATE_GOLDENFILES").is_some();
-    let mut failures = Vec::new();
-    for file in files() {
-        let text = std::fs::read_to_string(&file).expect("the file is readable");
-        if engine != "postgresql" && text.starts_with("only postgresql") {
+/// Runs the steps of `file`, and returns the answers that differ.
+pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
+    let (engine, update) = (instance.engine().name(), instance.engine().updates_files());
+    let text = std::fs::read_to_string(file).expect("the file is readable");
+    let mut stage = Stage { monitor: instance.connect(0).await, instance, sessions: BTreeMap::new() };
+    let (mut written, mut differences) = (String::new(), Vec::new());
+    for block in blocks(&text) {
+        let Some(step) = &block.step else {
+            written.push_str(&block.text);
             continue;
+        };
+        let answer = stage.perform(step).await;
+        let line = written.lines().count() + 1;
+        match block.differs() {
+            true => written.push_str(&block.text),
+            false => writeln!(written, "{step}\n{answer}").expect("a String takes everything"),
         }
-        let monitor = connect(0).await;
-        let mut stage = Stage { monitor, engine, sessions: BTreeMap::new(), connect: &connect };
-        let mut written = String::new();
-        for block in blocks(&text) {
-            let Some(step) = &block.step else {
-                written.push_str(&block.text);
-                continue;
-            };
-            let answer = stage.perform(step).await;
-            let line = written.lines().count() + 1;
-            match block.differs() {
-                true => written.push_str(&block.text),
-                false => writeln!(written, "{step}\n{answer}").expect("a String takes everything"),
-            }
-            let expected = block.expected(engine);
-            if !update && answer.trim_end() != expected.trim_end() {
-                let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                failures.push(format!("{name}:{line}: {step}\nexpected:\n{expected}\nanswered:\n{answer}"));
-            }
+        let expected = block.expected(engine);
+        if !update && answer.trim_end() != expected.trim_end() {
+            differences.push(format!("line {line}: {step}\nexpected:\n{expected}\nanswered:\n{answer}"));
         }
-        if update {
-            std::fs::write(&file, written).expect("the file can be written");
-        }
-        stage.clear().await;
     }
-    assert!(failures.is_empty(), "{} answers of {engine} differ:\n\n{}", failures.len(), failures.join("\n\n"));
+    if update {
+        std::fs::write(file, written).expect("the file can be written");
+    }
+    if !stage.unfinished().is_empty() {
+        differences.push("a session still waits at the end of the file".to_owned());
+    }
+    differences
 }
 
 /// What lines begin with that one engine alone answers.
@@ -152,11 +124,10 @@ fn is_name(name: &str) -> bool {
     name.len() == 1 && name.bytes().all(|byte| byte.is_ascii_lowercase())
 }
 
-struct Stage<'a, F> {
+struct Stage<'a> {
     monitor: Client,
-    engine: &'static str,
+    instance: &'a Instance,
     sessions: BTreeMap<String, Session>,
-    connect: &'a F,
 }
 
 struct Session {
@@ -165,7 +136,7 @@ struct Session {
     running: Option<JoinHandle<String>>,
 }
 
-impl<F: AsyncFn(usize) -> Client> Stage<'_, F> {
+impl Stage<'_> {
     /// What a step prints, two blanks before each line.
     async fn perform(&mut self, step: &str) -> String {
         if let Some((names, last)) = step.strip_prefix("circle ").and_then(|circle| circle.split_once(": ")) {
@@ -181,7 +152,7 @@ impl<F: AsyncFn(usize) -> Client> Stage<'_, F> {
     async fn begin<'s>(&mut self, step: &'s str) -> &'s str {
         let (name, sql) = step.split_once("> ").expect("a step is NAME> SQL");
         if !self.sessions.contains_key(name) {
-            let client = Arc::new((self.connect)(self.sessions.len()).await);
+            let client = Arc::new(self.instance.connect(self.sessions.len()).await);
             let pid = client.query_one("SELECT pg_backend_pid()", &[]).await.expect("a process id").get(0);
             self.sessions.insert(name.to_owned(), Session { client, pid, running: None });
         }
@@ -220,7 +191,7 @@ impl<F: AsyncFn(usize) -> Client> Stage<'_, F> {
     /// Process ids of those who wait for a lock that somebody has.
     async fn waiting(&self) -> BTreeSet<i32> {
         let rows = async |sql: &str| self.monitor.query(sql, &[]).await.expect("the locks are listed");
-        if self.engine == "postgresql" {
+        if self.instance.engine() == Engine::PostgreSql {
             let blocked = "SELECT pid FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
             return rows(blocked).await.iter().map(|row| row.get(0)).collect();
         }
@@ -284,17 +255,6 @@ impl<F: AsyncFn(usize) -> Client> Stage<'_, F> {
             }
         }
         format!("  40P01 for {told}, {others} went on")
-    }
-
-    /// The next file starts without tables.
-    async fn clear(mut self) {
-        for session in std::mem::take(&mut self.sessions).into_values() {
-            assert!(session.running.is_none(), "a session still waits at the end of the file");
-            session.client.simple_query("ROLLBACK").await.expect("it can be rolled back");
-        }
-        for table in TABLES {
-            self.monitor.simple_query(&format!("DROP TABLE IF EXISTS {table}")).await.expect("the table is dropped");
-        }
     }
 }
 

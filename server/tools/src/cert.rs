@@ -9,9 +9,8 @@ use std::{
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use platform::tls::{TlsFiles, authority::Pair, certificate::CertificateRole};
 use tokio_rustls::rustls::pki_types::ServerName;
-
-use crate::tls::{TlsFiles, authority::Pair, certificate::CertificateRole};
 
 const CA_DAYS: u16 = 3650;
 const LEAF_DAYS: u16 = 730;

@@ -1,0 +1,33 @@
+//! Operating-system and network facilities that a node and the command-line tools share.
+//!
+//! ```text
+//!   server ──► tools ──► platform    clock, background   real time, tasks, threads of low priority
+//!      └───────────────────▲         data_dir            the locked data directory
+//!                                    tls                 certificates and their roles
+//!                                    stubs, channels     generated gRPC code, and connections to nodes
+//! ```
+//!
+//! This crate does not depend on `sql`, so an edit there does not compile it again. It serves no port: `server` does.
+
+pub mod background;
+pub mod channels;
+pub mod clock;
+pub mod data_dir;
+pub mod inline;
+pub mod tls;
+
+/// The generated stubs; their messages are `proto::wire`'s.
+#[allow(missing_docs, clippy::all, clippy::too_many_lines)]
+pub mod stubs {
+    tonic::include_proto!("flaredb.v1");
+}
+
+/// All services' descriptors, for server reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/flaredb.bin"));
+
+/// The longest message between nodes: a Raft entry at its limit, a full page of a scan or a prewrite, and room for
+/// what is around them. What is longer was not made by FlareDB.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// Default of `--listen`, and of `--endpoint` in the commands that call a node.
+pub const DEFAULT_LISTEN: &str = "127.0.0.1:26257";

@@ -1,0 +1,16 @@
+//! The subcommands of `flaredb` that are clients of a cluster.
+//!
+//! ```text
+//!   ctl       ── remote ── admin gRPC ──► a node      prints through output, as a table or as JSON
+//!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks
+//!   cert      ── files                                makes the certificates of a cluster
+//! ```
+//!
+//! This crate does not depend on `sql`, so an edit there does not compile it again.
+//! It does not read the command line or run a node: `server::cli` does both.
+
+pub mod cert;
+pub mod ctl;
+pub mod output;
+pub mod remote;
+pub mod workload;

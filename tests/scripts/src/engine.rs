@@ -1,0 +1,119 @@
+//! The server under a script: a FlareDB cluster inside the test's process, or a PostgreSQL.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::try_join_all;
+use server::{config::StartOptions, memory::Budget, process::Server};
+use tempfile::TempDir;
+use tests::{
+    cluster::{READY_LIMIT, connect},
+    ports::Port,
+    postgres::Postgres,
+};
+use tokio::runtime::Runtime;
+use tokio_postgres::Client;
+
+/// How long tasks that still compute may hold up the end of a test.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Engine {
+    FlareDb,
+    PostgreSql,
+}
+
+impl Engine {
+    /// The engine's label in test names and scripts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Engine::FlareDb => "flaredb",
+            Engine::PostgreSql => "postgresql",
+        }
+    }
+
+    /// Whether this run writes its answers into the script, rather than comparing them.
+    pub fn updates_files(self) -> bool {
+        self == Engine::PostgreSql && std::env::var_os("UPDATE_GOLDENFILES").is_some()
+    }
+}
+
+/// A running server with an empty database `postgres`. It stops when dropped.
+pub enum Instance {
+    FlareDb(EmbeddedCluster),
+    PostgreSql(Postgres),
+}
+
+impl Instance {
+    /// Returns when SQL is served. PostgreSQL ignores `nodes`.
+    pub fn start(engine: Engine, nodes: usize) -> Instance {
+        match engine {
+            Engine::FlareDb => Instance::FlareDb(EmbeddedCluster::start(nodes).expect("the cluster starts")),
+            Engine::PostgreSql => Instance::PostgreSql(Postgres::start()),
+        }
+    }
+
+    pub fn engine(&self) -> Engine {
+        match self {
+            Instance::FlareDb(_) => Engine::FlareDb,
+            Instance::PostgreSql(_) => Engine::PostgreSql,
+        }
+    }
+
+    /// The connection string of the script's `session`th session. Sessions take the nodes in turn.
+    pub fn connection(&self, session: usize) -> String {
+        match self {
+            Instance::FlareDb(cluster) => {
+                let port = cluster.servers[session % cluster.servers.len()].settings.sql_listen.port();
+                format!("host=127.0.0.1 port={port} user=postgres dbname=postgres")
+            }
+            Instance::PostgreSql(server) => server.connection("postgres"),
+        }
+    }
+
+    pub async fn connect(&self, session: usize) -> Client {
+        connect(&self.connection(session)).await.expect("a connection")
+    }
+}
+
+/// Whole nodes, with real sockets and files, on a runtime of this process.
+pub struct EmbeddedCluster {
+    servers: Vec<Arc<Server>>,
+    runtime: Option<Runtime>,
+    _ports: Vec<[Port; 3]>,
+    _dir: TempDir,
+}
+
+impl EmbeddedCluster {
+    fn start(nodes: usize) -> anyhow::Result<EmbeddedCluster> {
+        let dir = tempfile::Builder::new().prefix("flaredb-script-").tempdir()?;
+        let ports: Vec<[Port; 3]> = (0..nodes).map(|_| std::array::from_fn(|_| Port::reserve())).collect();
+        let runtime = server::cli::runtime()?;
+        let mut servers = Vec::new();
+        for [grpc, sql, http] in &ports {
+            let options = StartOptions {
+                data_dir: Some(dir.path().join(servers.len().to_string())),
+                listen: Some(grpc.address()),
+                sql_listen: Some(sql.address()),
+                http_listen: Some(http.address()),
+                join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
+                insecure: Some(true),
+                memory: Some(Budget::default().shared_by(nodes)),
+                ..Default::default()
+            };
+            servers.push(runtime.block_on(Server::open(options.settle()?))?);
+        }
+        let starts = try_join_all(servers.iter().map(|server| server.start()));
+        runtime.block_on(async { tokio::time::timeout(READY_LIMIT, starts).await })??;
+        Ok(EmbeddedCluster { servers, runtime: Some(runtime), _ports: ports, _dir: dir })
+    }
+}
+
+impl Drop for EmbeddedCluster {
+    /// Stops the stores before their files are removed: a failed write would end the process.
+    fn drop(&mut self) {
+        self.servers.iter().for_each(|server| server.stop());
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(SHUTDOWN_LIMIT);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Runs the scripts of `tests/slt`, `tests/psql` and `tests/schedules`: one test for each file and engine.
+//!
+//! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
+//! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
+//! FlareDB must differ from the files that `tests/known_failures.txt` lists, so that the list cannot go stale.
+
+mod engine;
+mod psql;
+mod schedules;
+mod slt;
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use libtest_mimic::{Arguments, Failed, Trial};
+use tests::{known_failures, source};
+
+use crate::engine::{Engine, Instance};
+
+/// The server measures its memory through this allocator.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// Differences of one file that are printed.
+const DIFFERENCES_SHOWN_MAX: usize = 40;
+
+#[derive(Clone, Copy)]
+enum Suite {
+    Slt,
+    Psql,
+    Schedules,
+}
+
+/// Each suite with its folder under `tests` and the extension of its scripts.
+const SUITES: [(Suite, &str, &str); 3] =
+    [(Suite::Slt, "slt", "slt"), (Suite::Psql, "psql", "sql"), (Suite::Schedules, "schedules", "txt")];
+
+fn main() {
+    let arguments = Arguments::from_args();
+    let mut listed: Vec<String> = known_failures::all().into_iter().flat_map(|failure| failure.scripts).collect();
+    let mut trials = Vec::new();
+    for (suite, folder, extension) in SUITES {
+        for file in files(folder, extension) {
+            let script = format!("{folder}::{}", file.file_stem().unwrap_or_default().display());
+            let is_listed = listed.contains(&script);
+            listed.retain(|name| *name != script);
+            for engine in [Engine::FlareDb, Engine::PostgreSql] {
+                let (name, file) = (format!("{}::{script}", engine.name()), file.clone());
+                trials.push(Trial::test(name.clone(), move || match arguments.exact {
+                    true => judge(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
+                    false => run_in_own_process(&name),
+                }));
+            }
+        }
+    }
+    assert!(listed.is_empty(), "tests/known_failures.txt names scripts that do not exist: {listed:?}");
+    libtest_mimic::run(&arguments, trials).exit();
+}
+
+fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(source::root().join("tests").join(folder)).expect("the suite's folder is readable");
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    files.retain(|path| path.extension().is_some_and(|found| found == extension));
+    files.sort();
+    assert!(!files.is_empty(), "there are scripts in tests/{folder}");
+    files
+}
+
+/// The answers that differ from the file's.
+fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
+    // Three nodes put regions behind gRPC, and the sessions of a schedule on different gateways.
+    let instance = Instance::start(engine, if matches!(suite, Suite::Psql) { 1 } else { 3 });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime for clients");
+    match suite {
+        Suite::Slt => runtime.block_on(slt::run(&instance, file)),
+        Suite::Psql => psql::run(&instance, file),
+        Suite::Schedules => runtime.block_on(schedules::run(&instance, file)),
+    }
+}
+
+fn judge(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
+    let shown = differences[..differences.len().min(DIFFERENCES_SHOWN_MAX)].join("\n\n");
+    match (differences.len(), is_known_failure) {
+        (0, false) => Ok(()),
+        (0, true) => Err("the script passes: take it out of tests/known_failures.txt".into()),
+        (count, false) => Err(format!("{count} answers differ:\n\n{shown}").into()),
+        (_, true) => {
+            println!("known failure:\n\n{shown}");
+            Ok(())
+        }
+    }
+}
+
+/// Memory limits and the spill folder belong to a process, so two clusters must not share one. Nextest isolates tests by itself.
+fn run_in_own_process(name: &str) -> Result<(), Failed> {
+    let output = Command::new(std::env::current_exe()?).args(["--exact", "--quiet", name]).output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into()),
+    }
+}

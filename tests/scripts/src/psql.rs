@@ -1,0 +1,33 @@
+//! The scripts of `tests/psql`: what a person at psql sees, compared to the letter with the script's `.out` file.
+
+use std::{fs, path::Path, process::Command};
+
+use similar::TextDiff;
+
+use crate::engine::Instance;
+
+/// Runs `script`, and returns the hunks in which psql's output differs: `-` is expected, `+` was printed.
+pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
+    let (printed, golden) = (output(script, &instance.connection(0)), script.with_extension("out"));
+    if instance.engine().updates_files() {
+        fs::write(&golden, &printed).expect("the file can be written");
+    }
+    let expected = fs::read_to_string(&golden).expect("the script has its .out file");
+    let diff = TextDiff::from_lines(&expected, &printed);
+    diff.unified_diff().iter_hunks().map(|hunk| hunk.to_string()).collect()
+}
+
+/// What psql prints, statements and errors included.
+fn output(script: &Path, connection: &str) -> String {
+    let shown = tempfile::NamedTempFile::new().expect("temporary file");
+    let errors = fs::OpenOptions::new().append(true).open(shown.path()).expect("the file is there");
+    let done = Command::new("psql")
+        .args(["-X", "-a", "-q", "-d", connection, "-f"])
+        .arg(script.file_name().expect("the script has a name"))
+        .current_dir(script.parent().expect("the script is in a folder"))
+        .stdout(errors.try_clone().expect("the file can be opened twice"))
+        .stderr(errors)
+        .status();
+    assert!(done.is_ok_and(|status| status.success()), "psql runs (apt-get install postgresql-client)");
+    fs::read_to_string(shown.path()).expect("psql prints UTF-8")
+}

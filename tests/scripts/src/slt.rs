@@ -1,0 +1,101 @@
+//! The sqllogictest files of `tests/slt`. With `UPDATE_GOLDENFILES=1` a new statement needs no more than `query T` above it.
+
+use std::{path::Path, time::Duration};
+
+use sqllogictest::{
+    AsyncDB, DBOutput, DefaultColumnType, Runner, default_column_validator, default_normalizer, default_validator,
+};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use crate::engine::Instance;
+
+/// Runs all records of `file`, also those behind one that fails, and returns the answers that differ.
+pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
+    let engine = instance.engine().name();
+    let mut runner = Runner::new(|| async { Ok(Server { client: instance.connect(0).await, engine }) });
+    runner.add_label(engine);
+    let mut differences = Vec::new();
+    if instance.engine().updates_files() {
+        let updated =
+            runner.update_test_file(file, " ", default_validator, default_normalizer, default_column_validator);
+        updated.await.expect("the file can be written");
+        return differences;
+    }
+    for record in sqllogictest::parse_file(file).expect("the file is sqllogictest's") {
+        if let Err(error) = runner.run_async(record).await {
+            differences.push(format!("{}: {}", error.location(), error.kind().display(false)));
+        }
+    }
+    differences
+}
+
+struct Server {
+    client: Client,
+    engine: &'static str,
+}
+
+impl Server {
+    async fn answer(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
+        let (mut rows, mut columns, mut count) = (Vec::new(), None, 0);
+        for message in self.client.simple_query(sql).await.map_err(Refused)? {
+            match message {
+                SimpleQueryMessage::RowDescription(description) => columns = Some(description.len()),
+                SimpleQueryMessage::Row(row) => rows.push((0..row.len()).map(|at| shown(row.get(at))).collect()),
+                SimpleQueryMessage::CommandComplete(rows) => count = rows,
+                _ => {}
+            }
+        }
+        Ok(match columns {
+            Some(columns) => DBOutput::Rows { types: vec![DefaultColumnType::Text; columns], rows },
+            None => DBOutput::StatementComplete(count),
+        })
+    }
+}
+
+/// An error with its message.
+#[derive(Debug)]
+struct Refused(tokio_postgres::Error);
+
+impl std::fmt::Display for Refused {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0.as_db_error() {
+            Some(error) => write!(f, "{} {}", error.code().code(), error.message()),
+            None => self.0.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for Refused {}
+
+fn shown(value: Option<&str>) -> String {
+    match value {
+        None => "NULL".to_owned(),
+        Some("") => "(empty)".to_owned(),
+        Some(text) => text.to_owned(),
+    }
+}
+
+#[async_trait::async_trait]
+impl AsyncDB for Server {
+    type Error = Refused;
+    type ColumnType = DefaultColumnType;
+
+    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
+        let first = self.answer(sql).await?;
+        // A second time the plan comes from the cache.
+        if matches!(first, DBOutput::Rows { .. }) && sql.trim_start().to_ascii_uppercase().starts_with("SELECT") {
+            return self.answer(sql).await;
+        }
+        Ok(first)
+    }
+    async fn shutdown(&mut self) {}
+    fn engine_name(&self) -> &str {
+        self.engine
+    }
+    async fn sleep(duration: Duration) {
+        panic!("a file asks for a retry after {duration:?}: nothing in it may depend on time");
+    }
+    fn error_sql_state(error: &Refused) -> Option<String> {
+        error.0.code().map(|state| state.code().to_owned())
+    }
+}

@@ -1,0 +1,24 @@
+//! Reads `tests/known_failures.txt`: the kinds of statement that FlareDB is known to answer otherwise than PostgreSQL.
+
+use crate::source;
+
+/// One line of the list.
+#[derive(Clone, Debug)]
+pub struct KnownFailure {
+    /// The name under which testers count differences of this kind.
+    pub kind: String,
+    /// The scripts that show it, each as `SUITE::FILE`.
+    pub scripts: Vec<String>,
+}
+
+/// The list, in the file's order. Panics on a line that is not `KIND | SCRIPTS | DESCRIPTION`.
+pub fn all() -> Vec<KnownFailure> {
+    let text = std::fs::read_to_string(source::root().join("tests/known_failures.txt")).expect("the list is readable");
+    let parse = |line: &str| {
+        let [kind, scripts, _] = line.splitn(3, '|').map(str::trim).collect::<Vec<_>>()[..] else {
+            panic!("tests/known_failures.txt: not KIND | SCRIPTS | DESCRIPTION: {line}");
+        };
+        KnownFailure { kind: kind.to_owned(), scripts: scripts.split_whitespace().map(str::to_owned).collect() }
+    };
+    text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(parse).collect()
+}
