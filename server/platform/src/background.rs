@@ -87,7 +87,7 @@ pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     if let Err(second) = RUNTIME.set(builder.build()?) {
         second.shutdown_background();
     }
-    runtime()
+    runtime(stack_bytes)
 }
 
 #[cfg(test)]

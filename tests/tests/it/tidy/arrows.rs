@@ -37,7 +37,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
         "the store, its simulator and everything under them build in seconds without it",
     ),
     ("arrow", &["catalog", "sql", "server"], "rows are bytes below sql"),
-    ("pgwire", &["server"], "only server knows the PostgreSQL wire"),
+    ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
         &["platform", "tools", "server", "tests"],
