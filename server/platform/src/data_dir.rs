@@ -8,8 +8,9 @@
 //! ```
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, Permissions},
     io::{Read, Seek, Write},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -24,9 +25,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Makes the directory when it is missing, and locks it. A second process is told who has it.
+    /// Makes the directory when it is missing, closes it to other users, and locks it. A second process is told who has it.
     pub fn open(path: &Path) -> anyhow::Result<DataDir> {
         fs::create_dir_all(path).with_context(|| format!("data directory {} cannot be made", path.display()))?;
+        restrict_to_owner(path)?;
         let lock_path = path.join("LOCK");
         let mut lock = OpenOptions::new()
             .read(true)
@@ -69,6 +71,21 @@ impl DataDir {
     }
 }
 
+/// Takes all permissions from group and others: the files below hold rows and password verifiers.
+fn restrict_to_owner(path: &Path) -> anyhow::Result<()> {
+    const GROUP_AND_OTHERS: u32 = 0o077;
+    let restricted = fs::metadata(path).and_then(|metadata| match metadata.permissions().mode() {
+        mode if mode & GROUP_AND_OTHERS == 0 => Ok(()),
+        mode => fs::set_permissions(path, Permissions::from_mode(mode & !GROUP_AND_OTHERS)),
+    });
+    restricted.with_context(|| {
+        format!(
+            "data directory {} cannot be closed to other users; the user who runs flaredb must own it",
+            path.display()
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,6 +99,17 @@ mod tests {
         assert!(refused.contains(&std::process::id().to_string()), "{refused}");
         drop(first);
         DataDir::open(&path).unwrap();
+    }
+
+    #[test]
+    fn only_the_owner_may_enter() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("data");
+        for earlier in [None, Some(0o755), Some(0o770)] {
+            earlier.into_iter().for_each(|mode| fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap());
+            DataDir::open(&path).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700, "{earlier:?}");
+        }
     }
 
     #[test]
