@@ -226,16 +226,14 @@ impl Client {
         }
     }
 
-    /// Waits until what transactions with keys in `keys` have locked, there and in the rest of `range`, does not need these
-    /// keys any more, and gets the locks of finished and dead ones out of the way. For when no such transaction can begin
-    /// to commit any more.
-    pub async fn finish_transactions(&self, keys: &KeyRange, range: &KeyRange) -> Result<(), Error> {
-        // Locks elsewhere ask their primary.
-        let of =
-            |primaries: &KeyRange| wire::FindLocksRequest { primaries: Some(primaries.into()), ..Default::default() };
-        self.finish_locks(range, of(keys), &[], Duration::ZERO).await?;
-        // And an async commit's primary asks all its locks.
-        self.finish_locks(keys, of(range), &[], Duration::ZERO).await
+    /// Waits until no lock in `range` needs a key of `dropped` to learn its transaction's outcome, and resolves the locks of finished and
+    /// dead transactions. No transaction with such a key may begin to commit any more. The locks of `range` are scanned once for all of `dropped`.
+    pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange) -> Result<(), Error> {
+        let sought = wire::FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
+        // A lock asks its primary, and the primary of an async commit asks all its locks.
+        let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
+        let needs_dropped = |lock: &wire::LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
+        self.finish_locks(range, sought, needs_dropped, &[], Duration::ZERO).await
     }
 
     /// Waits until no lock of a transaction that began before `safe_point` is left anywhere, and gets those of finished and dead
@@ -246,7 +244,7 @@ impl Client {
         let older = wire::FindLocksRequest { started_before: safe_point.0, ..Default::default() };
         let clear = self.sleepers_clear_of(safe_point).await?;
         tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
-        self.finish_locks(&all, older, &clear, OLDER_PAUSE).await
+        self.finish_locks(&all, older, |_| true, &clear, OLDER_PAUSE).await
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
@@ -254,16 +252,17 @@ impl Client {
         self.inner.in_use.oldest().filter(|_| !self.has(Planted::GcUnderReader))
     }
 
-    /// Until no lock of those that `sought` describes stands in `range`, which is looked through with pauses, but for the ranges
+    /// Until no lock of those that `sought` describes and `matters` accepts stands in `range`, which is looked through with pauses, but for the ranges
     /// that are `clear` of them, in key order.
     async fn finish_locks(
         &self,
         range: &KeyRange,
         sought: wire::FindLocksRequest,
+        matters: impl Fn(&wire::LockRecord) -> bool,
         clear: &[KeyRange],
         pause: Duration,
     ) -> Result<(), Error> {
-        let mut rest = range.clone();
+        let (mut rest, mut wait) = (range.clone(), resolver::LockWait::on_range());
         loop {
             match sleepers::behind(clear, &rest.start) {
                 Some(behind) if sleepers::is_beyond(&behind, range) => return Ok(()),
@@ -284,10 +283,14 @@ impl Client {
             if let Some(error) = found.error {
                 return Err(read::unexpected(crate::error::Refusal::from(error)));
             }
-            if !found.locks.is_empty() {
-                let mut wait = resolver::LockWait::on_keys();
-                for lock in &found.locks {
-                    self.clear_lock(lock, &mut wait, deadline).await?;
+            // The first lock of each transaction is resolved together with those behind it.
+            let mut first_locks = BTreeMap::new();
+            for lock in found.locks.iter().filter(|lock| matters(lock)) {
+                first_locks.entry(lock.start_ts).or_insert(lock);
+            }
+            if !first_locks.is_empty() {
+                for lock in first_locks.into_values() {
+                    self.clear_lock(lock, &mut wait, self.deadline()).await?;
                 }
                 // The same part again: some of them may live on for a while.
                 continue;

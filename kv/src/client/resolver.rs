@@ -47,6 +47,11 @@ impl LockWait {
         LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
     }
 
+    /// For a pass over all locks of a range: each lock is resolved with its owner's next ones.
+    pub(crate) fn on_range() -> Self {
+        LockWait { neighbours: SWEEP, ..Self::on_keys() }
+    }
+
     /// For a transaction that writes single keys, and has not locked their rows: a lock that may stand for long is a conflict.
     pub(crate) fn writing_keys() -> Self {
         LockWait { yields: true, ..Self::on_keys() }

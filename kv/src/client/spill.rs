@@ -144,7 +144,7 @@ impl Inner {
 
 impl Txn {
     /// Some of its writes may be with the stores.
-    pub(crate) fn has_spilled(&self) -> bool {
+    pub fn has_spilled(&self) -> bool {
         self.inner.state.lock().spilled.is_some()
     }
 

@@ -134,7 +134,7 @@ pub async fn delete(client: &Client, garbage: Garbage) -> SqlResult<()> {
 
 /// The keys go at once, the note with `txn`.
 async fn delete_in(client: &Client, txn: &Txn, garbage: Garbage) -> SqlResult<()> {
-    client.finish_transactions(&garbage.keys(), &keyspace_range(SQL_KEYSPACE)).await?;
+    client.finish_transactions(&[garbage.keys()], &keyspace_range(SQL_KEYSPACE)).await?;
     client.delete_range_unsafe(&garbage.keys()).await?;
     txn.delete(garbage.note())?;
     if let Garbage::Storage(storage_id) = garbage {
