@@ -147,7 +147,7 @@ fn is_real(cycle: &[Edge<'_>]) -> bool {
 
 impl From<Wait> for wire::RowWait {
     fn from(wait: Wait) -> Self {
-        wire::RowWait { waiter: wait.waiter.0, holder: wait.holder.0, key: wait.key, label: wait.label }
+        wire::RowWait { waiter: wait.waiter.0, holder: wait.holder.0, key: wait.key, label: wait.label, soft: false }
     }
 }
 

@@ -222,6 +222,7 @@ impl Txn {
             label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
             spilled: self.has_spilled(),
             twin: self.twin().0,
+            ..LockRowsRequest::default()
         }
     }
 

@@ -241,6 +241,7 @@ impl Call<'_> {
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 self.inner.rows.release(owner, &request.keys);
             }
+            RowLocksAction::Downgrade => {}
             RowLocksAction::List => {
                 let locks = self.inner.rows.list(MAX_LISTED);
                 return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));

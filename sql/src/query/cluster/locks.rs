@@ -22,10 +22,10 @@ use crate::advisory::Name;
 
 fn mode(lock: &RowLockStatus) -> &'static str {
     match lock.mode() {
-        RowLockMode::KeyShare => "FOR KEY SHARE",
+        RowLockMode::Probe | RowLockMode::KeyShare => "FOR KEY SHARE",
         RowLockMode::Share => "FOR SHARE",
         RowLockMode::NoKeyUpdate => "FOR NO KEY UPDATE",
-        RowLockMode::Update => "FOR UPDATE",
+        RowLockMode::Update | RowLockMode::KeyWrite => "FOR UPDATE",
     }
 }
 
@@ -101,10 +101,10 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
     /// PostgreSQL names its modes of tables, not of rows: the ones that `SELECT … FOR` takes of a tuple.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {
-            RowLockMode::KeyShare => "AccessShareLock",
+            RowLockMode::Probe | RowLockMode::KeyShare => "AccessShareLock",
             RowLockMode::Share => "RowShareLock",
             RowLockMode::NoKeyUpdate => "ExclusiveLock",
-            RowLockMode::Update => "AccessExclusiveLock",
+            RowLockMode::Update | RowLockMode::KeyWrite => "AccessExclusiveLock",
         }
     }
     if let Some(name) = Name::of_queue(&lock.key) {
