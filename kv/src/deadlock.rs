@@ -14,6 +14,9 @@
 //! A client may have two transactions, twins: what one of them holds stays while the other waits. Stores report this as a wait of the
 //! twin, without a row. It is part of a cycle, but nothing that could be ended: the victim is then who really waits.
 //!
+//! A cycle with a soft wait, one for a transaction that is itself only waiting at that row, needs no victim. The store of that wait
+//! is told, and changes the order of the queue (as PostgreSQL's deadlock detector does).
+//!
 //! The graph is in memory only; a new PD hears it anew within one interval.
 
 use std::{
@@ -36,10 +39,17 @@ pub const MAX_WAITS: usize = 10_000;
 /// A cycle of waits, and who has to give way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadlock {
-    /// The youngest: it has the least to lose.
+    /// The youngest: it has the least to lose. In a soft deadlock, the transaction that is to go first.
     pub victim: Timestamp,
     /// Each waits for the next one's waiter; the victim's first.
     pub cycle: Vec<Wait>,
+}
+
+impl Deadlock {
+    /// The wait that another order of its queue would end.
+    pub fn soft_wait(&self) -> Option<&Wait> {
+        self.cycle.first().filter(|wait| wait.soft)
+    }
 }
 
 /// The graph of all reports.
@@ -86,9 +96,22 @@ impl Detector {
         for (wait, seen) in self.reports.values().flat_map(|report| &report.waits) {
             graph.entry(wait.waiter).or_default().push((wait, *seen));
         }
-        let here: BTreeSet<Timestamp> = self.reports[&store].waits.keys().map(|wait| wait.waiter).collect();
+        let here = &self.reports[&store].waits;
+        let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
+        // The youngest of a cycle through a soft wait of this store may wait at any store.
+        let has_soft = here.keys().any(|wait| wait.soft);
+        let deadlock_here = |youngest: &Timestamp| {
+            let deadlock = cycle_of(&graph, *youngest)?;
+            let is_here = deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| here.contains_key(wait));
+            is_here.then_some(deadlock)
+        };
         // From the youngest on: of a cycle only its youngest is looked for, by paths over older ones.
-        here.into_iter().rev().filter_map(|victim| cycle_of(&graph, victim)).collect()
+        graph
+            .keys()
+            .rev()
+            .filter(|youngest| has_soft || waiters.contains(*youngest))
+            .filter_map(deadlock_here)
+            .collect()
     }
 }
 
@@ -124,9 +147,10 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// A cycle without the waits of twins. `None`: there were no others.
+/// A cycle without the waits of twins, from its first soft wait on if it has one. `None`: there were no others.
 fn between_clients(mut cycle: Vec<Wait>) -> Option<Deadlock> {
-    let first = cycle.iter().position(|wait| !wait.key.is_empty())?;
+    let soft = cycle.iter().position(|wait| wait.soft);
+    let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;
     cycle.rotate_left(first);
     let mut waits: Vec<Wait> = Vec::with_capacity(cycle.len());
     for wait in cycle {
@@ -147,13 +171,25 @@ fn is_real(cycle: &[Edge<'_>]) -> bool {
 
 impl From<Wait> for wire::RowWait {
     fn from(wait: Wait) -> Self {
-        wire::RowWait { waiter: wait.waiter.0, holder: wait.holder.0, key: wait.key, label: wait.label, soft: false }
+        wire::RowWait {
+            waiter: wait.waiter.0,
+            holder: wait.holder.0,
+            key: wait.key,
+            label: wait.label,
+            soft: wait.soft,
+        }
     }
 }
 
 impl From<wire::RowWait> for Wait {
     fn from(wait: wire::RowWait) -> Self {
-        Wait { waiter: Timestamp(wait.waiter), holder: Timestamp(wait.holder), key: wait.key, label: wait.label }
+        Wait {
+            waiter: Timestamp(wait.waiter),
+            holder: Timestamp(wait.holder),
+            key: wait.key,
+            label: wait.label,
+            soft: wait.soft,
+        }
     }
 }
 

@@ -14,6 +14,19 @@ pub(crate) struct HeldRows {
     /// In the order in which they were asked for first.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
+    /// For a row and a mode that it has had: the place at which a stronger mode was last asked for.
+    upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
+    /// How many downgrades were begun.
+    downgrades: u64,
+}
+
+/// Locks that their stores have to weaken.
+#[derive(Debug, Default)]
+pub(crate) struct Downgrade {
+    /// Counts the transaction's downgrades, from 1.
+    pub(crate) number: u64,
+    /// By store and new mode.
+    pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
 /// A row that must have been locked without a gap, and where it was locked; nowhere: it was not.
@@ -41,7 +54,13 @@ impl HeldRows {
     pub(crate) fn ask(&mut self, keys: &[Bytes], mode: RowLockMode, store: StoreId) {
         for key in keys {
             match self.rows.get_mut(key) {
-                Some(row) => row.store = store,
+                Some(row) => {
+                    row.store = store;
+                    if row.seen.is_some() && mode > row.mode {
+                        self.upgrades.insert((key.clone(), row.mode), self.asked);
+                        self.asked += 1;
+                    }
+                }
                 None => {
                     let at = self.asked;
                     self.asked += 1;
@@ -58,7 +77,7 @@ impl HeldRows {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
         if row.mode == RowLockMode::KeyShare {
-            (row.mode, row.seen) = (mode, Some(seen));
+            (row.mode, row.seen) = (mode.max(row.mode), Some(seen));
             return true;
         }
         row.mode = row.mode.max(mode);
@@ -75,6 +94,12 @@ impl HeldRows {
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.rows.remove(key)?;
         self.order.remove(&row.at);
+        if !self.upgrades.is_empty() {
+            let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
+            for upgrade in Vec::from_iter(self.upgrades.range(modes).map(|(upgrade, _)| upgrade.clone())) {
+                self.upgrades.remove(&upgrade);
+            }
+        }
         Some(row.store)
     }
 
@@ -102,6 +127,32 @@ impl HeldRows {
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_all(&keys)
+    }
+
+    /// Gives rows the modes back that they had at `place`.
+    pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
+        let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
+        let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
+        earlier_modes.dedup_by(|stronger, weakest| stronger.0 == weakest.0);
+        self.upgrades.retain(|_, at| *at < place);
+        self.downgrade(earlier_modes)
+    }
+
+    /// Weakens the locks of rows to these modes; their stores keep the stronger ones until they are told.
+    pub(crate) fn downgrade(&mut self, rows: impl IntoIterator<Item = (Bytes, RowLockMode)>) -> Downgrade {
+        self.downgrades += 1;
+        let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
+        for (key, mode) in rows {
+            let Some(row) = self.rows.get_mut(&key) else { continue };
+            row.mode = row.mode.min(mode);
+            downgrade.rows.entry((row.store, row.mode)).or_default().push(key);
+        }
+        downgrade
+    }
+
+    /// How many downgrades were begun.
+    pub(crate) fn downgrades(&self) -> u64 {
+        self.downgrades
     }
 
     /// Those of `keys` that were asked for since `place`.

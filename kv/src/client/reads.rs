@@ -76,6 +76,11 @@ impl ReadSpans {
         }
     }
 
+    /// Whether a span has this key.
+    pub(crate) fn contains(&self, key: &Bytes) -> bool {
+        self.spans.range::<Bytes, _>(..=key).next_back().is_some_and(|(_, end)| end.is_empty() || key < end)
+    }
+
     /// All of them, in order.
     pub(crate) fn take(&mut self) -> Vec<KeyRange> {
         let ReadSpans { spans, .. } = std::mem::take(self);

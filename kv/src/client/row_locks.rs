@@ -9,6 +9,7 @@ use crate::{Error, error::Refusal, row_locks::Place};
 use bytes::Bytes;
 use futures::{
     FutureExt,
+    channel::oneshot,
     future::{Either, join_all, select},
 };
 use proto::{
@@ -23,7 +24,7 @@ use super::{
     Client,
     backoff::Backoff,
     buffer::{NEWEST, Own},
-    held::Proof,
+    held::{Downgrade, Proof},
     read::{unexpected, wrong_answer},
     resolver::LockWait,
     route::Deadline,
@@ -82,6 +83,18 @@ impl Txn {
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
         let Ok(released) = self.state().map(|mut state| state.locks.take_some(keys, 0)) else { return };
         self.client().rows_released(self.start_ts(), released).await;
+    }
+
+    /// Weakens the locks of `keys` to `mode`. When it returns, the stores know, unless one could not be told.
+    pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
+        let rows = keys.iter().map(|key| (key.clone(), mode));
+        let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
+        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// Whether the transaction has a row lock of `key` in `mode` or a stronger one.
+    pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
+        self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
     }
 
     /// The transaction, which holds the lock of `key`, waits for others to end; this tells those who look for deadlocks so, as long as it
@@ -181,7 +194,7 @@ impl Txn {
         let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
         let keys = &keys[..inside];
         self.state()?.locks.ask(keys, lock.mode, route.store);
-        let body = Body::LockRows(self.request(keys, lock));
+        let body = Body::LockRows(self.request(keys, lock)?);
         let attempt = client.attempt(&route, body, waits.backoff.patience(), waits.deadline).await;
         let Some(reply) = client.settle(attempt, &mut waits.backoff, waits.deadline).await? else {
             return Ok(Vec::new());
@@ -206,13 +219,17 @@ impl Txn {
         }
     }
 
-    fn request(&self, keys: &[Bytes], lock: &RowLock) -> LockRowsRequest {
+    fn request(&self, keys: &[Bytes], lock: &RowLock) -> Result<LockRowsRequest, Error> {
         let policy = match lock.on_locked {
             OnLocked::Wait | OnLocked::WaitFor(_) => RowLockPolicy::Wait,
             OnLocked::Refuse => RowLockPolicy::Refuse,
             OnLocked::Skip => RowLockPolicy::Skip,
         };
-        LockRowsRequest {
+        let (held, downgrades) = {
+            let state = self.state()?;
+            (keys.iter().filter(|key| state.locks.version(key).is_some()).cloned().collect(), state.locks.downgrades())
+        };
+        Ok(LockRowsRequest {
             keys: keys.to_vec(),
             start_ts: self.start_ts().0,
             mode: lock.mode as i32,
@@ -222,8 +239,9 @@ impl Txn {
             label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
             spilled: self.has_spilled(),
             twin: self.twin().0,
-            ..LockRowsRequest::default()
-        }
+            held,
+            downgrades,
+        })
     }
 
     fn granted(
@@ -236,10 +254,11 @@ impl Txn {
         let mut locked = Vec::with_capacity(rows.len());
         for (key, row) in keys.iter().zip(rows) {
             let commit_ts = Timestamp(row.commit_ts);
+            let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
                 // Its written lock stands there, and says more than one in memory would.
                 state.locks.forget(key);
-            } else if row.skipped || !(row.exists || lock.absent) {
+            } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
                 if let (false, Some(reads)) = (row.skipped, &mut state.reads) {
                     // That it is not there, nothing else keeps true.
@@ -289,6 +308,32 @@ impl Client {
     pub(crate) async fn rows_released(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = releases(start_ts, rows).collect();
         join_all(requests.into_iter().map(|(store, request)| self.told(store, request))).await;
+    }
+
+    /// Gives row locks up and weakens others, and waits for the stores. They are told even if the future is dropped.
+    pub(crate) async fn undo_row_locks(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: Downgrade,
+    ) {
+        let mut requests: Vec<_> = releases(start_ts, released).collect();
+        for ((store, mode), keys) in downgrade.rows {
+            for (store, request) in releases(start_ts, [(store, keys)]) {
+                let (action, mode) = (RowLocksAction::Downgrade as i32, mode as i32);
+                requests.push((store, RowLocksRequest { action, mode, downgrades: downgrade.number, ..request }));
+            }
+        }
+        if requests.is_empty() {
+            return;
+        }
+        let (client, (done, finished)) = (self.clone(), oneshot::channel());
+        let tell = async move {
+            join_all(requests.into_iter().map(|(store, request)| client.told(store, request))).await;
+            let _ = done.send(());
+        };
+        self.inner.spawn.spawn(tell.boxed());
+        let _ = finished.await;
     }
 
     /// Tells a store something about row locks, in the background. If it does not get there, they go when their time is over.

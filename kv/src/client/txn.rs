@@ -120,8 +120,8 @@ pub struct Txn {
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
-    /// `start_ts`, or the older timestamp of an imported snapshot.
-    first_snapshot: Timestamp,
+    /// `start_ts`, the older timestamp of an imported snapshot, or the later one of [`Txn::with_late_snapshot`].
+    first_snapshot: AtomicU64,
     known: Arc<KnownReads>,
     begun: Instant,
     read_only: bool,
@@ -175,9 +175,9 @@ impl State {
     }
 
     /// Rows were read under locks that are given up.
-    fn have_read(&mut self, released: &BTreeMap<StoreId, Vec<Bytes>>) {
+    fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
         if let Some(reads) = &mut self.reads {
-            released.values().flatten().for_each(|key| reads.add_key(key));
+            released.for_each(|key| reads.add_key(key));
         }
     }
 }
@@ -216,7 +216,7 @@ impl Txn {
         let inner = Arc::new(Inner {
             client,
             start_ts,
-            first_snapshot: start_ts,
+            first_snapshot: start_ts.0.into(),
             known,
             begun,
             read_only,
@@ -233,7 +233,7 @@ impl Txn {
     /// The same new transaction with an older snapshot.
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
-            inner.first_snapshot = ts;
+            inner.first_snapshot = ts.0.into();
             inner._in_use = inner.client.inner.in_use.begin(ts);
         }
         Txn { snapshot: Snapshot::at(ts), ..self }
@@ -246,9 +246,27 @@ impl Txn {
         txn
     }
 
-    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's.
+    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's or was taken late.
     pub fn first_snapshot(&self) -> Timestamp {
-        self.inner.first_snapshot
+        Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed))
+    }
+
+    /// Takes the first snapshot now, for a transaction that has only waited for locks so far. A serializable one keeps its snapshot.
+    pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
+        let late = self.at_fresh_snapshot();
+        let ts = late.read_ts().await?;
+        self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
+        Ok(late)
+    }
+
+    /// Whether it reads at a timestamp of the past, and cannot write.
+    pub fn is_historical(&self) -> bool {
+        self.inner.read_only
+    }
+
+    /// Whether it is serializable and has read `key`, or a range with it.
+    pub fn has_read(&self, key: &Bytes) -> bool {
+        self.inner.state.lock().reads.as_ref().is_some_and(|reads| reads.contains(key))
     }
 
     /// What names the transaction.
@@ -471,7 +489,7 @@ impl Txn {
         let released = {
             let mut state = self.inner.state.lock();
             let released = state.locks.take_some(keys, place.0);
-            state.have_read(&released);
+            state.have_read(released.values().flatten());
             released
         };
         self.inner.client.release_rows(self.inner.start_ts, released);
@@ -501,12 +519,25 @@ impl Txn {
         let spilled = {
             let mut state = self.inner.state.lock();
             state.buffer.roll_back_to(&savepoint.writes);
-            let released = state.locks.take_since(savepoint.locks);
-            state.have_read(&released);
-            self.inner.client.release_rows(self.inner.start_ts, released);
             state.spilled.is_some()
         };
-        if spilled { self.drop_spilled(savepoint.writes.mark.generation()).await } else { Ok(()) }
+        if spilled {
+            self.drop_spilled(savepoint.writes.mark.generation()).await?;
+        }
+        self.restore_locks(LockPlace(savepoint.locks)).await;
+        Ok(())
+    }
+
+    /// Gives up the row locks that were taken since `place`, and gives the others the modes that they had there.
+    pub async fn restore_locks(&self, place: LockPlace) {
+        let (released, downgrade) = {
+            let mut state = self.inner.state.lock();
+            let released = state.locks.take_since(place.0);
+            let downgrade = state.locks.downgrade_since(place.0);
+            state.have_read(released.values().chain(downgrade.rows.values()).flatten());
+            (released, downgrade)
+        };
+        self.inner.client.undo_row_locks(self.inner.start_ts, released, downgrade).await;
     }
 
     /// Keys written so far.

@@ -24,16 +24,22 @@ impl super::Script for Script {
                 self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
                 Ok(String::new())
             }
-            // report STORE WAITER-HOLDER… TWIN/WAITER…
+            // report STORE WAITER-HOLDER… TWIN/WAITER… SOFT_WAITER.HOLDER…
             "report" => {
                 let store = next(args, "store")?;
                 let wait = |text: String| {
                     let twin = text.split_once('/');
-                    let (waiter, holder) = twin.or(text.split_once('-')).ok_or("a wait is WAITER-HOLDER")?;
+                    let (waiter, holder) = twin.or(text.split_once(['-', '.'])).ok_or("a wait is WAITER-HOLDER")?;
                     let number = |text: &str| text.parse().map(Timestamp).map_err(|_| "not a number");
                     let key = if twin.is_some() { Bytes::new() } else { Bytes::from("row") };
                     let label = Bytes::new();
-                    Ok::<_, &str>(Wait { waiter: number(waiter)?, holder: number(holder)?, key, label })
+                    Ok::<_, &str>(Wait {
+                        waiter: number(waiter)?,
+                        holder: number(holder)?,
+                        key,
+                        label,
+                        soft: text.contains('.'),
+                    })
                 };
                 let waits = rest(args).into_iter().map(wait).collect::<Result<Vec<_>, _>>()?;
                 let found = self.detector.report(store, waits, self.now);
@@ -42,7 +48,8 @@ impl super::Script for Script {
                     .map(|deadlock| {
                         let cycle: Vec<String> =
                             deadlock.cycle.iter().map(|w| format!("{} → {}", w.waiter.0, w.holder.0)).collect();
-                        format!("{} gives way: {}", deadlock.victim.0, cycle.join(", "))
+                        let verb = if deadlock.soft_wait().is_some() { "goes first" } else { "gives way" };
+                        format!("{} {verb}: {}", deadlock.victim.0, cycle.join(", "))
                     })
                     .collect();
                 Ok(lines.join("\n"))

@@ -23,6 +23,8 @@ fn mode(args: &mut ArgumentConsumer<'_>) -> Result<RowLockMode, Box<dyn std::err
         "share" => Ok(RowLockMode::Share),
         "no-key" => Ok(RowLockMode::NoKeyUpdate),
         "update" => Ok(RowLockMode::Update),
+        "key-write" => Ok(RowLockMode::KeyWrite),
+        "probe" => Ok(RowLockMode::Probe),
         other => Err(format!("unknown mode {other}").into()),
     }
 }
@@ -37,6 +39,20 @@ fn show(grants: Vec<Grant>) -> Vec<String> {
     grants.into_iter().map(grant).collect()
 }
 
+impl Script {
+    fn waits(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
+        let wait = |wait: crate::row_locks::Wait| {
+            format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
+        };
+        // reported [TRANSACTION…]: without those, who have stopped asking
+        let silent: Vec<Timestamp> =
+            rest(args).iter().map(|owner| owner.parse().map(Timestamp)).collect::<Result<_, _>>()?;
+        let reported = || self.locks.reported(|waiter, _| !silent.contains(&waiter));
+        let waits = if name == "waits" { self.locks.waits() } else { reported() };
+        Ok(waits.into_iter().map(wait).collect::<Vec<_>>().join("\n"))
+    }
+}
+
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let place = place(args)?;
@@ -45,26 +61,18 @@ impl super::Script for Script {
             self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
             return Ok(String::new());
         }
-        let twin = Timestamp(key(args, "twin")?);
+        let (twin, downgrades) = (Timestamp(key(args, "twin")?), key(args, "downgrades")?);
         if name == "waits" || name == "reported" {
-            let wait = |wait: crate::row_locks::Wait| {
-                format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
-            };
-            // reported [TRANSACTION…]: without those, who have stopped asking
-            let silent: Vec<Timestamp> =
-                rest(args).iter().map(|owner| owner.parse().map(Timestamp)).collect::<Result<_, _>>()?;
-            let reported = || self.locks.reported(|waiter, _| !silent.contains(&waiter));
-            let waits = if name == "waits" { self.locks.waits() } else { reported() };
-            return Ok(waits.into_iter().map(wait).collect::<Vec<_>>().join("\n"));
+            return self.waits(name, args);
         }
         let owner = Timestamp(next(args, "transaction")?);
         let until = self.now + Duration::from_millis(10);
         let lines = match name {
-            // claim TRANSACTION MODE KEY [region=] [term=] [twin=]
+            // claim TRANSACTION MODE KEY [region=] [term=] [twin=] [downgrades=]
             "claim" => {
                 let mode = mode(args)?;
                 let key = Bytes::from(next::<String>(args, "key")?);
-                let claim = Claim { owner, mode, until, label: Bytes::new(), twin };
+                let claim = Claim { owner, mode, until, label: Bytes::new(), twin, downgrades };
                 let mut grants = Vec::new();
                 let claimed = self.locks.claim(&key, place, claim, self.now, &mut grants);
                 let what = match claimed {
@@ -78,6 +86,11 @@ impl super::Script for Script {
             "release" => {
                 let keys: Vec<Bytes> = rest(args).into_iter().map(Bytes::from).collect();
                 show(self.locks.release(owner, &keys))
+            }
+            // downgrade TRANSACTION MODE KEY downgrades=
+            "downgrade" => {
+                let mode = mode(args)?;
+                show(self.locks.downgrade(owner, &[next::<String>(args, "key")?.into()], mode, downgrades))
             }
             // give_up TRANSACTION KEY
             "give_up" => show(self.locks.give_up(owner, &Bytes::from(next::<String>(args, "key")?))),

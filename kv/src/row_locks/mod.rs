@@ -11,6 +11,9 @@
 //!   row a   [T1 UPDATE]  T2 NO KEY UPDATE  T3 SHARE      T2 waits for T1, T3 for T2 (and so for T1)
 //! ```
 //!
+//! Two modes are FlareDB's own. KEY WRITE is UPDATE by a transaction that inserts, deletes or changes the key. PROBE is no lock:
+//! it waits for NO KEY UPDATE and KEY WRITE, as PostgreSQL's check of a unique key waits for writers and not for lockers.
+//!
 //! They live in the leader's memory only. That is enough, because nobody trusts them alone: a prewrite checks that
 //! nothing was committed under its key since the lock's owner saw it, and a lock that no write follows is
 //! asked for once more while its transaction commits ([`RowLocks::holds`]). What is lost with a leader costs its
@@ -59,6 +62,8 @@ pub struct Claim {
     pub label: Bytes,
     /// Another transaction of the same client, which does not go on while this one waits; zero: none.
     pub twin: Timestamp,
+    /// How many downgrades the transaction has begun ([`RowLocks::downgrade`]).
+    pub downgrades: u64,
 }
 
 /// Of one that waits for others behind what it holds: as in [`Claim`].
@@ -112,6 +117,8 @@ struct Owner {
     label: Bytes,
     /// Waits while the owner waits.
     twin: Timestamp,
+    /// The greatest [`Claim::downgrades`].
+    downgrades: u64,
     /// Held or waited for.
     keys: BTreeSet<Bytes>,
     /// Behind a row that it holds, whoever else has to end before it goes on.
@@ -121,7 +128,7 @@ struct Owner {
 impl Owner {
     /// Of no row yet.
     fn until(until: Instant) -> Self {
-        Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, keys: BTreeSet::new(), behind: None }
+        Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: BTreeSet::new(), behind: None }
     }
 }
 
@@ -133,15 +140,21 @@ pub struct RowLocks {
     swept: Instant,
 }
 
-/// PostgreSQL's table of row locks that exclude each other.
-pub fn conflicts(a: RowLockMode, b: RowLockMode) -> bool {
-    use RowLockMode::{KeyShare, Share, Update};
-    let (weak, strong) = (a.min(b), a.max(b));
+/// Whether a lock in mode `held` keeps another transaction from mode `wanted` (PostgreSQL manual, table 13.3).
+pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
+    use RowLockMode::{KeyShare, KeyWrite, NoKeyUpdate, Probe, Share, Update};
+    let (weak, strong) = (held.min(wanted), held.max(wanted));
     match weak {
-        KeyShare => strong == Update,
+        Probe => matches!(held, NoKeyUpdate | KeyWrite),
+        KeyShare => strong >= Update,
         Share => strong > Share,
         _ => true,
     }
+}
+
+/// Whether a claim in mode `wanted` waits for an earlier claim that still waits. A probe does not: a waiter has written nothing.
+fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
+    wanted != RowLockMode::Probe && conflicts(earlier, wanted)
 }
 
 impl RowLocks {
@@ -154,11 +167,12 @@ impl RowLocks {
         if !known && self.rows.len() >= MAX_ROWS {
             return Claimed::Full;
         }
-        let Claim { owner, mode, until, label, twin } = claim;
+        let Claim { owner, mode, until, label, twin, downgrades } = claim;
         let claimed = self.rows.entry(key.clone()).or_default().claim(Part { owner, mode, place });
         let entry = self.owners.entry(owner).or_insert_with(|| Owner::until(until));
         entry.until = entry.until.max(until);
         (entry.label, entry.twin) = (label, twin);
+        entry.downgrades = entry.downgrades.max(downgrades);
         entry.keys.insert(key.clone());
         claimed
     }
@@ -180,7 +194,7 @@ impl RowLocks {
         let part = row.holders.swap_remove(at);
         row.queue.retain(|waiting| waiting.owner != claimant);
         row.queue.insert(0, part);
-        row.holders.push(Part { owner: holder, mode: RowLockMode::Update, place: part.place });
+        row.holders.push(Part { owner: holder, mode: RowLockMode::KeyWrite, place: part.place });
         let entry = self.owners.entry(holder).or_insert_with(|| Owner::until(until));
         entry.until = entry.until.max(until);
         entry.keys.insert(key.clone());
@@ -199,6 +213,34 @@ impl RowLocks {
             }
         }
         grants
+    }
+
+    /// Weakens the owner's locks of these rows to `mode`, and ends its waits for them. `number` counts the owner's downgrades
+    /// from 1. A downgrade that a later claim has overtaken is ignored, because the owner may rely on the stronger mode again.
+    pub fn downgrade(&mut self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> Vec<Grant> {
+        let mut grants = Vec::new();
+        if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
+            return grants;
+        }
+        for key in keys {
+            let holders = self.rows.get_mut(key).into_iter().flat_map(|row| &mut row.holders);
+            holders.filter(|part| part.owner == owner).for_each(|part| part.mode = part.mode.min(mode));
+            grants.extend(self.give_up(owner, key));
+        }
+        grants
+    }
+
+    /// Grants a waiting claim out of turn, if it conflicts with no holder. This resolves a soft deadlock.
+    pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
+        let row = self.rows.get_mut(key)?;
+        let claim = *row.queue.iter().find(|part| part.owner == owner && !row.is_blocked_by_holder(part))?;
+        row.admit(claim);
+        Some(Grant { owner, key: key.clone() })
+    }
+
+    /// Whether the owner waits for other transactions behind this row ([`RowLocks::wait_behind`]).
+    pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
+        self.owners.get(&owner).and_then(|entry| entry.behind.as_ref()).is_some_and(|(at, _)| at == key)
     }
 
     /// The owner stops waiting for a row; what it held of it before stays.
@@ -392,20 +434,29 @@ impl Row {
         let mut order: Vec<Part> = self.queue.clone();
         // Stable: those who hold the row already come first.
         order.sort_by_key(|part| !self.is_upgrade(part));
-        for mut claim in order {
-            let others = self.holders.iter().chain(&passed).filter(|part| part.owner != claim.owner);
-            if others.into_iter().any(|part| conflicts(part.mode, claim.mode)) {
+        for claim in order {
+            let is_behind_waiter = || passed.iter().any(|part| queues_behind(part.mode, claim.mode));
+            if self.is_blocked_by_holder(&claim) || is_behind_waiter() {
                 passed.push(claim);
                 continue;
             }
-            self.queue.retain(|part| part.owner != claim.owner);
-            // A stronger lock is as old as the weaker one was.
-            if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
-                claim.place = self.holders.swap_remove(at).place;
-            }
-            self.holders.push(claim);
+            self.admit(claim);
             granted.push(claim.owner);
         }
         granted
+    }
+
+    /// Moves a claim from the queue to the holders.
+    fn admit(&mut self, mut claim: Part) {
+        self.queue.retain(|part| part.owner != claim.owner);
+        // A stronger lock is as old as the weaker one was.
+        if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
+            claim.place = self.holders.swap_remove(at).place;
+        }
+        self.holders.push(claim);
+    }
+
+    fn is_blocked_by_holder(&self, claim: &Part) -> bool {
+        self.holders.iter().any(|part| part.owner != claim.owner && conflicts(part.mode, claim.mode))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proto::{Timestamp, wire::RowLockStatus};
 
-use super::{RowLocks, conflicts};
+use super::{RowLocks, conflicts, queues_behind};
 
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,8 @@ pub struct Wait {
     pub key: Bytes,
     /// The waiter's statement.
     pub label: Bytes,
+    /// The holder only waits at this row itself, and could let the waiter go first.
+    pub soft: bool,
 }
 
 impl RowLocks {
@@ -28,11 +30,7 @@ impl RowLocks {
             let held = row.holders.iter().map(|part| (part, true));
             held.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
         });
-        let behind = |key: &Bytes, part: &super::Part| {
-            let behind = self.owners.get(&part.owner).and_then(|owner| owner.behind.as_ref());
-            behind.is_some_and(|(at, _)| at == key)
-        };
-        let parts = parts.map(|(key, part, granted)| (key, part, granted && !behind(key, part)));
+        let parts = parts.map(|(key, part, granted)| (key, part, granted && !self.is_behind(part.owner, key)));
         let status = |(key, part, granted): (&Bytes, &super::Part, bool)| RowLockStatus {
             key: key.clone(),
             owner: part.owner.0,
@@ -57,13 +55,13 @@ impl RowLocks {
             order.sort_by_key(|part| !row.is_upgrade(part));
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
-                let mut edge = |holder| {
-                    waits.push(Wait { waiter: claim.owner, holder, key: key.clone(), label: label.clone() });
+                let mut edge = |holder, soft| {
+                    waits.push(Wait { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
                 };
-                let ahead = order[..at].iter().rev().filter(|other| conflicts(other.mode, claim.mode));
+                let ahead = order[..at].iter().rev().filter(|other| queues_behind(other.mode, claim.mode));
                 let mut behind = false;
                 for other in ahead {
-                    edge(other.owner);
+                    edge(other.owner, !row.is_blocked_by_holder(claim));
                     behind = other.mode >= claim.mode && !row.is_upgrade(other);
                     if behind {
                         break;
@@ -71,7 +69,9 @@ impl RowLocks {
                 }
                 if !behind {
                     let holders = row.holders.iter().filter(|other| other.owner != claim.owner);
-                    holders.filter(|other| conflicts(other.mode, claim.mode)).for_each(|other| edge(other.owner));
+                    holders
+                        .filter(|other| conflicts(other.mode, claim.mode))
+                        .for_each(|other| edge(other.owner, self.is_behind(other.owner, key)));
                 }
             }
         }
@@ -88,7 +88,7 @@ impl RowLocks {
         for waiter in waiters {
             let twin = self.owners.get(&waiter).map(|entry| entry.twin).filter(|twin| *twin != Timestamp::ZERO);
             if let Some(twin) = twin {
-                waits.push(Wait { waiter: twin, holder: waiter, key: Bytes::new(), label: Bytes::new() });
+                waits.push(Wait { waiter: twin, holder: waiter, key: Bytes::new(), label: Bytes::new(), soft: false });
             }
         }
         waits
@@ -103,6 +103,7 @@ impl RowLocks {
                 holder: *holder,
                 key: key.clone(),
                 label: owner.label.clone(),
+                soft: false,
             };
             waits.extend(others.iter().map(wait));
         }

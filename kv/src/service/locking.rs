@@ -19,8 +19,8 @@ use futures::future::{Either, select};
 use proto::{
     Timestamp,
     wire::{
-        KeyError, LockRowsRequest, LockRowsResponse, LockedRow, RegionError, RowLockPolicy, RowLocked, RowLocksAction,
-        RowLocksRequest, RowLocksResponse, TooManyRowLocks, key_error::Kind, kv_response::Body,
+        KeyError, LockRowsRequest, LockRowsResponse, LockedRow, RegionError, RowLockMode, RowLockPolicy, RowLocked,
+        RowLocksAction, RowLocksRequest, RowLocksResponse, TooManyRowLocks, key_error::Kind, kv_response::Body,
     },
 };
 use raftstore::RegionSnapshot;
@@ -150,6 +150,7 @@ impl Call<'_> {
             until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_TTL) + SLICE,
             label: request.label.clone(),
             twin: Timestamp(request.twin),
+            downgrades: request.downgrades,
         };
         let mut waiting = match rows.claim(key, place, claim) {
             Taken::Held => return Ok(Row::Held),
@@ -221,12 +222,13 @@ impl Call<'_> {
         self.cache_rows(
             request.keys.iter().zip(&rows).filter(|(_, row)| row.exists).map(|(key, row)| (key, &row.value)),
         );
-        if !request.absent {
-            let missing = request.keys.iter().zip(&rows).filter(|(_, row)| !row.exists && !row.skipped);
-            let missing: Vec<Bytes> = missing.map(|(key, _)| key.clone()).collect();
-            if !missing.is_empty() {
-                self.inner.rows.release(owner, &missing);
-            }
+        let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
+            let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);
+            !is_wanted && !row.skipped && request.held.binary_search(key).is_err()
+        };
+        let unwanted = Vec::from_iter(request.keys.iter().zip(&rows).filter(is_unwanted).map(|(key, _)| key.clone()));
+        if !unwanted.is_empty() {
+            self.inner.rows.release(owner, &unwanted);
         }
         let Place { region, term } = place_of(&snapshot);
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
@@ -241,7 +243,9 @@ impl Call<'_> {
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 self.inner.rows.release(owner, &request.keys);
             }
-            RowLocksAction::Downgrade => {}
+            RowLocksAction::Downgrade => {
+                self.inner.rows.downgrade(owner, &request.keys, request.mode(), request.downgrades)
+            }
             RowLocksAction::List => {
                 let locks = self.inner.rows.list(MAX_LISTED);
                 return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));

@@ -188,6 +188,11 @@ impl Rows {
         });
     }
 
+    /// Weakens locks, as [`RowLocks::downgrade`] says.
+    pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) {
+        self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
+    }
+
     /// These rows of a transaction.
     pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<Freed> {
         let any = self.count.load(Ordering::SeqCst) > 0;
@@ -273,11 +278,17 @@ impl Rows {
         self.spawn.spawn(report.boxed());
     }
 
-    /// The victim of a deadlock stops waiting.
+    /// The victim of a deadlock stops waiting. In a soft deadlock the waiter jumps the queue; where it waits for a holder that
+    /// waits behind the row, that holder is told, so that it can step back.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
-        let name = (deadlock.victim, wait.key.clone());
+        let soft = wait.soft;
+        let name = (if soft { wait.holder } else { deadlock.victim }, wait.key.clone());
         self.change(|state, grants| {
+            if soft && !state.locks.is_behind(name.0, &name.1) {
+                grants.extend(state.locks.jump_queue(deadlock.victim, &name.1));
+                return;
+            }
             let Some(call) = state.waiting.remove(&name) else { return };
             let _ = call.sender.send(Woken::Deadlock(deadlock.into()));
             *grants = state.locks.give_up(name.0, &name.1);
