@@ -47,7 +47,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     let call = async {
         let channel = channels.to(&address.as_str().into()).map_err(|e| e.to_string())?;
         let answer = RaftClient::new(channel).snapshot(ReceiverStream::new(blocks)).await;
-        let refusal = answer.map_err(|status| super::channels::reason(&status))?.into_inner().refusal;
+        let refusal = answer.map_err(|status| platform::channels::reason(&status))?.into_inner().refusal;
         if refusal.is_empty() { Ok(()) } else { Err(refusal) }
     };
     // When the call has ended, nobody takes blocks any more.
@@ -107,7 +107,7 @@ pub(super) async fn receive(
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<Kind>, String> {
     let chunk = tokio::time::timeout(SILENCE, chunks.message()).await;
     let chunk =
-        chunk.map_err(|_| format!("nothing for {SILENCE:?}"))?.map_err(|status| super::channels::reason(&status))?;
+        chunk.map_err(|_| format!("nothing for {SILENCE:?}"))?.map_err(|status| platform::channels::reason(&status))?;
     match chunk {
         None => Ok(None),
         Some(SnapshotChunk { kind: Some(kind) }) => Ok(Some(kind)),
