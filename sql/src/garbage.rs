@@ -8,9 +8,11 @@
 //!
 //! The wait: nobody looks any more for the outcome of a commit among those keys. A gateway is gone when PD says so; what it
 //! commits after that is refused, so the catalog that is loaded then has all that it has changed.
+//!
+//! A gateway deletes its garbage with one task, in batches: each batch scans the locks of the whole SQL keyspace.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -34,21 +36,70 @@ const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Between two looks for garbage of others.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
+/// Key ranges that one scan of the locks serves. After a failure the whole batch is repeated.
+const BATCH_MAX: usize = 256;
+/// Garbage that comes within this time after the first of a batch joins that batch.
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// Waits until garbage is old enough, and no backup may need it.
-async fn ripen(client: &kv::Client, clock: &dyn kv::Clock) {
-    clock.sleep(AGE).await;
+/// The garbage that a gateway answers for. PURE.
+#[derive(Default)]
+pub(crate) struct GarbageQueue {
+    /// Noted as possible garbage, and neither published nor given up.
+    pub unpublished: BTreeSet<Garbage>,
+    /// To be deleted, each with the time from which that is safe; oldest first. One entry for each durable note.
+    waiting: VecDeque<(kv::Instant, Garbage)>,
+    has_worker: bool,
+}
+
+impl GarbageQueue {
+    /// Queues garbage that is deleted from `due` on. Returns whether the caller has to start the worker.
+    fn push(&mut self, all: Vec<Garbage>, due: kv::Instant) -> bool {
+        for garbage in all {
+            self.unpublished.remove(&garbage);
+            self.waiting.push_back((due, garbage));
+        }
+        !self.waiting.is_empty() && !std::mem::replace(&mut self.has_worker, true)
+    }
+
+    /// When the oldest garbage is due. `None` ends the worker.
+    fn next_due(&mut self) -> Option<kv::Instant> {
+        self.has_worker = !self.waiting.is_empty();
+        self.waiting.front().map(|(due, _)| *due)
+    }
+
+    /// Takes the next batch of what is due at `now`.
+    fn take(&mut self, now: kv::Instant) -> Vec<Garbage> {
+        let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, _)| *due <= now).count();
+        self.waiting.drain(..count).map(|(_, garbage)| garbage).collect()
+    }
+}
+
+/// Waits until no backup may need garbage.
+async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
     while !matches!(hold::any(client).await, Ok(false)) {
         clock.sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Deletes the garbage of a gateway's queue until the queue is empty or the gateway is gone.
+async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, .. }: GatewayConfig) {
+    while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
+        clock.sleep((due + BATCH_WINDOW).since(clock.now())).await;
+        let Some(batch) = gateway.upgrade().map(|gateway| gateway.garbage().take(clock.now())) else { return };
+        wait_for_backups(&client, &*clock).await;
+        while let Err(error) = garbage::delete(&client, &batch).await {
+            tracing::warn!(ranges = batch.len(), %error, "garbage was not deleted yet");
+            clock.sleep(RETRY_PAUSE).await;
+        }
     }
 }
 
 impl Gateway {
     /// Notes that something is about to be filled outside of a transaction. It is garbage unless a commit publishes it.
     pub(crate) async fn note_garbage(&self, filled: Garbage) -> SqlResult<()> {
-        if !self.noted().contains(&filled) {
+        if !self.garbage().unpublished.contains(&filled) {
             garbage::note(self.client(), self.id(), filled).await?;
-            self.noted().insert(filled);
+            self.garbage().unpublished.insert(filled);
         }
         Ok(())
     }
@@ -57,7 +108,8 @@ impl Gateway {
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
-        let published: Vec<Garbage> = storage.chain(indexes).filter(|own| self.noted().remove(own)).collect();
+        let published: Vec<Garbage> =
+            storage.chain(indexes).filter(|own| self.garbage().unpublished.remove(own)).collect();
         if published.is_empty() {
             return;
         }
@@ -82,21 +134,11 @@ impl Gateway {
     }
 
     fn collect_all(self: &Arc<Self>, all: Vec<Garbage>) {
-        if all.is_empty() {
-            return;
+        let config = self.config();
+        let needs_worker = self.garbage().push(all, config.clock.now() + AGE);
+        if needs_worker {
+            config.spawn.spawn(delete_queued(Arc::downgrade(self), config.clone()).boxed());
         }
-        all.iter().for_each(|garbage| _ = self.noted().remove(garbage));
-        let GatewayConfig { client, clock, .. } = self.config().clone();
-        let collect = async move {
-            ripen(&client, &*clock).await;
-            for garbage in all {
-                while let Err(error) = garbage::delete(&client, garbage).await {
-                    tracing::warn!(?garbage, %error, "garbage was not deleted yet");
-                    clock.sleep(RETRY_PAUSE).await;
-                }
-            }
-        };
-        self.config().spawn.spawn(collect.boxed());
     }
 
     /// Deletes what gateways that are gone have left.
@@ -115,7 +157,8 @@ impl Gateway {
         }
         // What one of them has changed last it may not have published.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
-        ripen(client, &**clock).await;
+        clock.sleep(AGE).await;
+        wait_for_backups(client, &**clock).await;
         garbage::take_over(client, &gone).await
     }
 }
@@ -133,5 +176,24 @@ pub(crate) async fn sweep(gateway: Weak<Gateway>) {
         if let Err(error) = this.sweep_garbage().await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_worker_takes_bounded_batches_of_what_is_due() {
+        let at = |seconds| kv::Instant::default() + Duration::from_secs(seconds);
+        let mut queue = GarbageQueue::default();
+        assert!(!queue.push(Vec::new(), at(1)));
+        assert_eq!((0..400).filter(|id| queue.push(vec![Garbage::Storage(*id)], at(1))).count(), 1);
+        assert!(!queue.push(vec![Garbage::Index(1, 2)], at(5)));
+        assert_eq!([0, 1, 1, 1].map(|now| queue.take(at(now)).len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
+        assert_eq!(queue.next_due(), Some(at(5)));
+        assert_eq!(queue.take(at(5)), [Garbage::Index(1, 2)]);
+        assert_eq!(queue.next_due(), None);
+        assert!(queue.push(vec![Garbage::Storage(7)], at(9)), "the worker has ended");
     }
 }

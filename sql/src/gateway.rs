@@ -1,7 +1,6 @@
 //! The SQL side of a node: what its sessions share.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -17,7 +16,6 @@ use catalog::{
     acl,
     changes::Changes,
     error::{SqlError, SqlResult, SqlState},
-    garbage::Garbage,
     ids::Ids,
     journal::Version,
     planted::Plant,
@@ -34,7 +32,7 @@ use proto::{
 use crate::{
     advisory::Advisory,
     counters::{Counters, statements::Statements},
-    garbage,
+    garbage::{self, GarbageQueue},
     login::{self, Applicant, Proof},
     notify::Channels,
     sequence::{Pools, Sequences},
@@ -71,7 +69,7 @@ pub struct Gateway {
     seen_catalogs: SeenCatalogs,
     /// Reserves of ids: for objects, and for rows without a key.
     ids: (Ids, RowIds),
-    noted: parking_lot::Mutex<BTreeSet<Garbage>>,
+    garbage: parking_lot::Mutex<GarbageQueue>,
     pools: Arc<Pools>,
     statistics: Arc<Statistics>,
     counters: (Arc<Counters>, Statements),
@@ -104,7 +102,7 @@ impl Gateway {
             planner: StatementPlanner::default(),
             seen_catalogs: SeenCatalogs::default(),
             ids: (Ids::default(), row_ids),
-            noted: Default::default(),
+            garbage: Default::default(),
             pools,
             backends: Arc::default(),
             channels,
@@ -341,9 +339,9 @@ impl Gateway {
     pub(crate) fn statements(&self) -> &Statements {
         &self.counters.1
     }
-    /// What this gateway has noted as possible garbage, and has neither published nor given up.
-    pub(crate) fn noted(&self) -> parking_lot::MutexGuard<'_, BTreeSet<Garbage>> {
-        self.noted.lock()
+    /// The garbage that this gateway answers for.
+    pub(crate) fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
+        self.garbage.lock()
     }
     pub(crate) fn row_ids(&self) -> &RowIds {
         &self.ids.1

@@ -127,19 +127,28 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
 /// Deletes what no gateway reads or writes any more, and its note. With the rows go the records that say which transactions were
 /// committed: not before `kv::COMMIT_MEMORY` has passed since the last commit there, and locks elsewhere whose primary is
 /// here are replaced by their outcome first. May be repeated.
-pub async fn delete(client: &Client, garbage: Garbage) -> SqlResult<()> {
-    let txn = client.begin().await?;
-    delete_in(client, &txn, garbage).await
+pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+    delete_keys(client, batch).await?;
+    delete_notes(&client.begin().await?, batch).await
 }
 
-/// The keys go at once, the note with `txn`.
-async fn delete_in(client: &Client, txn: &Txn, garbage: Garbage) -> SqlResult<()> {
-    client.finish_transactions(&[garbage.keys()], &keyspace_range(SQL_KEYSPACE)).await?;
-    client.delete_range_unsafe(&garbage.keys()).await?;
-    txn.delete(garbage.note())?;
-    if let Garbage::Storage(storage_id) = garbage {
-        for index in [crate::store::SUMMARIES, crate::store::SAMPLES] {
-            txn.delete(crate::store::statistics_key(index, storage_id))?;
+async fn delete_keys(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+    let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
+    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE)).await?;
+    for range in &ranges {
+        client.delete_range_unsafe(range).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the notes and the statistics of a batch, and commits `txn`.
+async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
+    for garbage in batch {
+        txn.delete(garbage.note())?;
+        if let Garbage::Storage(storage_id) = *garbage {
+            for index in [crate::store::SUMMARIES, crate::store::SAMPLES] {
+                txn.delete(crate::store::statistics_key(index, storage_id))?;
+            }
         }
     }
     commit(txn).await?;
@@ -166,7 +175,8 @@ pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
             commit(&txn).await?;
         } else if stands {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
-            delete_in(client, &txn, note.garbage).await?;
+            delete_keys(client, &[note.garbage]).await?;
+            delete_notes(&txn, &[note.garbage]).await?;
         } else {
             txn.rollback();
         }

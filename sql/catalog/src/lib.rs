@@ -40,6 +40,7 @@ pub mod fence;
 pub mod foreign_key;
 pub mod garbage;
 pub mod ids;
+mod invalidation;
 pub mod journal;
 pub mod kept_names;
 pub mod learned;

@@ -239,7 +239,7 @@ impl Spi for Calls<'_, '_> {
         Ok(self.done(self.host().utility(text)?).1)
     }
     fn changes(&self) -> u64 {
-        self.here.calls().changes.get()
+        self.here.generation()
     }
     fn pin(&self, name: Option<&str>, _: bool) {
         self.cursors.lock().pin(name);
@@ -336,7 +336,7 @@ pub(crate) fn run_sql(
     arguments: &[Value],
 ) -> Result<(Vec<u32>, Rows)> {
     let running = calls.here.calls();
-    let key = (function, running.changes.get());
+    let key = (function, calls.changes());
     let known = running.scripts.borrow().get(&key).cloned();
     let script = known.map_or_else(|| script(calls.here.now(), function).map(Rc::new), Ok)?;
     running.scripts.borrow_mut().insert(key, Rc::clone(&script));
@@ -350,7 +350,7 @@ pub(crate) fn run_sql(
             calls.utility(node, text, &mut Vec::new()).map_err(context)?;
             continue;
         }
-        let key = (function, types.to_vec(), at, running.changes.get());
+        let key = (function, types.to_vec(), at, calls.changes());
         let known = running.queries.borrow().get(&key).cloned();
         let query = match known {
             Some(query) => query,

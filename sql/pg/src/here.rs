@@ -106,7 +106,9 @@ pub(crate) struct Running {
     /// Compiled ones, and the calls.
     pub cache: rupg_plpgsql::Cache,
     /// How often they have changed what names mean.
-    pub changes: Cell<u64>,
+    changes: Cell<u64>,
+    /// The search path when `changes` was last asked for.
+    last_path: RefCell<Vec<String>>,
     /// Bodies of functions in SQL, by oid and `changes`.
     pub scripts: RefCell<HashMap<(u32, u64), Rc<rupg_analyze::Script>>>,
     /// Their analysed statements.
@@ -207,16 +209,20 @@ impl<'a> Here<'a> {
         let has_execute = |body: &str| body.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"execute"));
         self.calls.is_dynamic.set(self.calls.is_dynamic.get() || known.is_some_and(|known| has_execute(&known.src)));
         let Some(known) = known.filter(|known| known.secdef || !known.config.is_empty()) else { return body() };
-        let before = rupg_func::Session::schemas(self);
         self.host.enter_function(&known.config, known.secdef.then_some(function))?;
         rupg_analyze::Env::push_function_settings(self, &known.config)?;
-        // Statements that were analysed under one search path must not run under another.
-        let moved = u64::from(rupg_func::Session::schemas(self) != before);
-        self.calls.changes.set(self.calls.changes.get() + moved);
         let result = body();
-        self.calls.changes.set(self.calls.changes.get() + moved);
         rupg_analyze::Env::pop_function_settings(self);
         self.host.leave_function().and(result)
+    }
+    /// A number that changes with the catalog and with the search path. A function's statement is analysed again when it has changed.
+    pub(crate) fn generation(&self) -> u64 {
+        let path = rupg_func::Session::schemas(self);
+        if *self.calls.last_path.borrow() != path {
+            self.calls.last_path.replace(path);
+            self.calls.changes.set(self.calls.changes.get() + 1);
+        }
+        self.calls.changes.get()
     }
     pub(crate) fn call_scope(&self) -> CallScope {
         self.calls.scope.borrow().clone().unwrap_or_else(|| self.host.call_scope())

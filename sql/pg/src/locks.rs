@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use rupg_analyze::{Expr, ExprKind, Query, RowMark, Target, Var};
 use rupg_common::{Error, Result};
-use rupg_types::oid;
+use rupg_types::{Value, oid};
 
 use crate::{
     calls,
@@ -76,6 +76,7 @@ impl Statement {
             let Query { relations, from, filter, ctes, params, .. } = query;
             query = Query { relations, from, filter, ctes, params, ..Query::default() };
         }
+        skip_select_list(&mut query);
         let marks = hand_up_places(&mut query, path)?;
         let here = calls::running(&run.facts, &self.names, &*run.host, tables);
         let plan = rupg_exec::prepare(query, &here)?.unchecked().with_written(run.written.clone());
@@ -117,6 +118,18 @@ fn paths(query: &Query) -> Vec<Vec<usize>> {
 /// True when a row of the result may stand for several rows of FROM.
 fn merges_rows(query: &Query) -> bool {
     query.grouped || !query.distinct.is_empty() || query.set_op.is_some()
+}
+
+/// Replaces by NULL the columns that have no say in which rows a query picks, so that their functions run only in the statement itself.
+fn skip_select_list(query: &mut Query) {
+    if merges_rows(query) || query.write.is_some() || !query.windows.is_empty() {
+        return;
+    }
+    for (at, target) in query.targets.iter_mut().enumerate() {
+        if target.expr.first_set_call().is_none() && query.sort.iter().all(|item| item.target != at) {
+            target.expr.kind = ExprKind::Const(Value::Null);
+        }
+    }
 }
 
 /// The same as [`add_places`] for the subquery at the end of a way. Each query on the way hands the new columns up.

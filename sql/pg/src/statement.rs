@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use rupg_analyze::{MergeClause, MergeCommand, Query};
+use rupg_analyze::{Expr, ExprKind, MergeClause, MergeCommand, Query};
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 
@@ -185,6 +185,44 @@ impl Statement {
             found.extend(query.write.as_ref().map(|write| write.table));
         });
         found
+    }
+
+    /// Oids of the tables, views, sequences and functions that it names, itself or through views.
+    pub fn named_objects(&self) -> BTreeSet<u32> {
+        let mut found = self.relations();
+        visit(&self.query, &mut |query| found.extend(query.relations.iter().map(|relation| relation.oid)));
+        found.extend(&self.query.funcs);
+        found.remove(&0);
+        found
+    }
+
+    /// Whether some expression reads one of these columns of the table with this oid, or its whole row.
+    pub fn reads_columns(&self, table: u32, columns: &[String]) -> bool {
+        let mut reads = false;
+        visit(&self.query, &mut |query| {
+            let mut is_one = |expr: &Expr, depth| {
+                let ExprKind::Var(var) = &expr.kind else { return None };
+                let relation =
+                    query.relations.get(var.relation).filter(|of| var.levels_up == depth && of.oid == table)?;
+                let column = usize::try_from(var.attnum - 1).ok().and_then(|at| relation.columns.get(at));
+                (var.attnum == 0 || columns.contains(&column?.name)).then_some(())
+            };
+            reads |= query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_one).is_some());
+        });
+        reads
+    }
+
+    /// It may call a function of a user once for each row. A set-returning call without a column among its arguments is made once.
+    pub fn calls_users_per_row(&self) -> bool {
+        let mut is_one = |expr: &Expr, _| match &expr.kind {
+            ExprKind::Func(call) if !call.retset || expr.first_var().is_some() => object_of(call.oid),
+            _ => None,
+        };
+        let mut calls = false;
+        visit(&self.query, &mut |query| {
+            calls |= query.exprs().into_iter().any(|expr| expr.find(0, &mut is_one).is_some())
+        });
+        calls
     }
 
     /// Names of the functions that it calls.

@@ -244,7 +244,7 @@ fn if_unlocked_read(certainty: Certainty<'_>) -> Certainty<'_> {
 }
 
 /// 21000: which of two new values would a row get?
-fn twice() -> SqlError {
+pub fn twice() -> SqlError {
     SqlError::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
         .with_hint(
             "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",

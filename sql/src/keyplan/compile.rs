@@ -33,9 +33,8 @@ pub struct Compiled {
 
 type Result<T> = std::result::Result<T, Refusal>;
 
-/// Compiles a statement whose parameters the client declared as `declared`.
-pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, declared: &[PgType]) -> Result<Compiled> {
-    let params = ParamTypes::new(declared);
+/// Compiles a statement with the parameters that the client declared.
+pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
     match statement {
         _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(Refusal::Unknown),
         Statement::Query(query) => read(query, catalog, params),

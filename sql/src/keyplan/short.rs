@@ -96,9 +96,9 @@ fn is_plainly_ordered(column_type: ColumnType) -> bool {
 }
 
 /// Compiles a query that the row engine has accepted, and that calls no function of a user. `None` for another form.
-pub fn compile(query: &Query, catalog: &CatalogSnapshot, params: &[PgType]) -> Option<ShortRead> {
+pub fn compile(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Option<ShortRead> {
     let (select, table, alias) = compile::one_table(query, catalog).ok().filter(|_| query.locks.is_empty())?;
-    let mut compiler = Compiler::over(&table, alias, ParamTypes::new(params));
+    let mut compiler = Compiler::over(&table, alias, params);
     let selection = access::select(&mut compiler, &table, select.selection.as_ref()).ok()?;
     if matches!(&selection.access, Access::Range { prefix, low, high } if prefix.is_empty() && (low.is_none() || high.is_none()))
     {

@@ -136,7 +136,7 @@ pub(super) async fn change(run: &Run<'_>, named: Member, (tables, work): (&mut T
         shown.extend(member.shown(rows)?);
     }
     // Rows that belong to another partition now: they go, and come there.
-    let (mut coming, mut left) = (Vec::new(), Vec::new());
+    let mut coming = Vec::new();
     for Group { member, written, changes } in moved {
         let triggers = member.triggers(run, WriteKind::Update);
         let (written, changes) = triggers.before_changes(&member.target, tables, written, changes).await?;
@@ -151,14 +151,11 @@ pub(super) async fn change(run: &Run<'_>, named: Member, (tables, work): (&mut T
             changes.into_iter().filter(|change| member.target.table.is_linked() && gone.contains(&change.old_key));
         let pairs =
             Vec::from_iter(changes.map(|change| Pair { old: Some(change.old), new: Some(change.row), moved: true }));
-        left.push((member, pairs));
+        run.queue_constraints(&member.target.table, || pairs);
         coming.extend(rows.into_iter().map(|(_, written)| written));
     }
     if !coming.is_empty() {
         shown.extend(insert(run, named, coming, (tables, work)).await?);
-    }
-    for (member, pairs) in left {
-        write::settle(run, &member.target, work, || pairs).await?;
     }
     Ok(shown)
 }
@@ -176,6 +173,7 @@ async fn changes(
         let mut written = write::written(run, (&named.change, &named.target), tables, &reader).await?;
         let mut seen = HashSet::new();
         written.retain(|row| row.old.is_some_and(|old| seen.insert((row.table, old))));
+        let rows = written.len();
         let (staying, moving) = apart(run, named, written).await?;
         let staying = groups(named, staying, (named.change.kind, tables))?;
         let moving = groups(named, moving, (named.change.kind, tables))?;
@@ -193,8 +191,7 @@ async fn changes(
         if same {
             return Ok((staying, moving));
         }
-        reader = reader.at_fresh_snapshot();
-        *tables = run.tables(&work.reading(reader.clone())).await?;
+        reader = write::read_again(run, rows, (tables, work)).await?;
     }
     Err(restless())
 }

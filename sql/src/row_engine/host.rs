@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use pg::{CallScope, authority::Authority, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
+use super::guards::FunctionAccess;
 use crate::{dml::Loads, sequence::Sequences, session::Backend};
 
 /// The session, for one run.
@@ -53,12 +54,14 @@ pub struct Within {
     pub depth: usize,
     /// The functions and triggers around it.
     pub scope: CallScope,
+    /// One record for each statement around it.
+    pub callers: Vec<Arc<FunctionAccess>>,
 }
 
 impl Within {
     /// The client's statement itself.
     pub fn client(sql: &Arc<str>) -> Self {
-        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default() }
+        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default(), callers: Vec::new() }
     }
 
     /// For a statement inside of this one.

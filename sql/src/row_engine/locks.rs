@@ -50,6 +50,7 @@ pub(super) async fn lock(run: &Run<'_>, tables: &mut Tables, work: &Work<'_>) ->
                 };
             }
         }
+        run.functions.check_repeatable("in the conditions or the order of a query with a locking clause")?;
         if !changed && !left_out {
             return Ok(());
         }

@@ -21,6 +21,7 @@
 //! | `locks` | FOR UPDATE |
 //! | `columns` | the same for many rows |
 //! | `triggers` | what they fire |
+//! | `guards` | what it refuses because of its order of work |
 //! | `host` | what functions ask of the session |
 //! | `expression` | DEFAULT and CHECK |
 
@@ -28,6 +29,7 @@ mod columns;
 mod expression;
 mod family;
 mod fetch;
+mod guards;
 mod host;
 mod locks;
 mod lookup;

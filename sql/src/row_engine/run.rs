@@ -34,6 +34,7 @@ use tokio::{
 use super::{
     Budget, MAX_RUNS,
     fetch::Found,
+    guards::FunctionAccess,
     host::{Ask, Caller, SessionHost, Within},
     locks,
     plan::{Part, RowChange, RowPlan},
@@ -46,6 +47,7 @@ use crate::{
     keyplan::run::Rows,
     memory,
     query::binder,
+    reader::Reader,
     session::Backend,
     statistics::Statistics,
     work::Work,
@@ -149,6 +151,10 @@ pub(super) struct Run<'s> {
     pub queue: Mutex<Queue>,
     /// The transaction, for triggers.
     pub links: Option<Links>,
+    /// Reads the transaction's writes as they were before the statement. `None` where only one part writes, after it has read.
+    pub view: Option<Reader>,
+    /// What its functions have read and written.
+    pub functions: Arc<FunctionAccess>,
     /// For statements of its own.
     within: Within,
     /// What functions ask for, and who does it.
@@ -183,7 +189,9 @@ impl<'s> Run<'s> {
                 .with_detail(format!("Functions call each other {MAX_NESTED} deep at most.")));
         }
         let (parameters, mut within) = (parameters.to_vec(), within.clone());
+        let functions = FunctionAccess::new(plan);
         if plan.calls {
+            within.callers.push(Arc::clone(&functions));
             within.scope = within.scope.of_statement(work.reader.as_statement());
         }
         let facts = facts(plan, work.settings, work.now_us, backend);
@@ -215,6 +223,8 @@ impl<'s> Run<'s> {
             left_out: Mutex::default(),
             queue: Mutex::default(),
             links: work.links.clone(),
+            view: None,
+            functions,
             within,
             asks,
         })
@@ -227,6 +237,8 @@ impl<'s> Run<'s> {
         }
         let plan = Arc::clone(&self.plan);
         // All parts see the tables as they were before the statement.
+        let view = || (plan.calls || plan.parts.len() > 1).then(|| work.reader.as_statement());
+        self.view = view();
         let mut tables = self.tables(work).await?;
         if plan.locks {
             locks::lock(self, &mut tables, work).await?;
@@ -235,7 +247,8 @@ impl<'s> Run<'s> {
         for at in 0..plan.parts.len() {
             self.at = at;
             if at > 0 && plan.parts[at].apart {
-                self.end_events().await?;
+                self.end_events(work).await?;
+                self.view = view();
                 tables = self.tables(work).await?;
                 if let Some(shared) = Arc::get_mut(&mut self.shared) {
                     shared.written.clear();
@@ -257,8 +270,18 @@ impl<'s> Run<'s> {
                 shared.written.push(rows);
             }
         }
-        self.end_events().await?;
+        self.end_events(work).await?;
         Ok(told)
+    }
+
+    /// What the tables are read through after a lock wait: a fresh snapshot, without the statement's own writes.
+    pub fn reader_after_wait(&self, work: &Work<'_>) -> Reader {
+        self.view.as_ref().unwrap_or(&work.reader).at_fresh_snapshot()
+    }
+
+    /// Another part of the same WITH statement has run before the running one.
+    pub fn has_earlier_part(&self) -> bool {
+        self.at > 0 && !self.plan.parts[self.at].apart
     }
 
     /// What the running part writes.

@@ -6,12 +6,11 @@
 //!                                                         └─ a deferred constraint trigger ───┘
 //! ```
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use catalog::{
     Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     types::Datum,
 };
 use pg::{Event, Firing, OldAndNew, Operation, Timing, Value, WriteKind, Written};
@@ -21,16 +20,18 @@ use super::{
     plan::RowChange,
     read,
     run::{Run, Tables},
-    write::put,
+    write::{put, settle},
 };
 use crate::{
-    dml::{Target, target::Change},
+    dml::{Pair, Target, target::Change},
     work::Work,
 };
 
-/// The AFTER triggers that wait for the end of a statement.
+/// The constraints and AFTER triggers that wait for the end of a statement.
 #[derive(Default)]
 pub(super) struct Queue {
+    /// Written rows, for foreign keys and deferrable constraints.
+    constraints: Vec<(Table, Vec<Pair>)>,
     rows: Vec<Firing>,
     /// These collect the transition tables.
     statements: Vec<Firing>,
@@ -64,9 +65,19 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Fires the queued triggers.
-    pub async fn end_events(&self) -> SqlResult<()> {
+    /// Queues written rows for their constraints. `pairs` is not called where the statement touches none.
+    pub fn queue_constraints(&self, table: &Table, pairs: impl FnOnce() -> Vec<Pair>) {
+        if self.links.is_some() {
+            self.queue.lock().constraints.push((Arc::clone(table), pairs()));
+        }
+    }
+
+    /// Enforces the queued constraints, and fires the queued triggers.
+    pub async fn end_events(&self, work: &Work<'_>) -> SqlResult<()> {
         let mut queue = std::mem::take(&mut *self.queue.lock());
+        for (table, pairs) in std::mem::take(&mut queue.constraints) {
+            settle(self, &table, work, pairs).await?;
+        }
         for mut firing in std::mem::take(&mut queue.rows) {
             if let Some(statement) = queue.statement(firing.event.relation, firing.event.operation) {
                 firing.transition.clone_from(&statement.transition);
@@ -255,29 +266,5 @@ impl Generated {
             row[*at] = expression.eval(&work.env(row))?;
         }
         Ok(())
-    }
-}
-
-/// What the transaction had written under the keys of rows before their BEFORE triggers ran.
-pub(super) struct Untouched(HashMap<Bytes, Option<Option<Bytes>>>);
-
-impl Untouched {
-    pub fn new(txn: &kv::Txn, changes: &[Change]) -> Self {
-        Untouched(changes.iter().map(|change| (change.old_key.clone(), txn.own(&change.old_key))).collect())
-    }
-
-    /// 27000 for a row that a trigger has written since. The statement would overwrite that change.
-    pub fn check(&self, txn: &kv::Txn, changes: &[Change], kind: WriteKind) -> SqlResult<()> {
-        // A write that has been spilled meanwhile reads as none.
-        let is_touched = |key: &Bytes| txn.own(key).is_some_and(|now| self.0.get(key) != Some(&Some(now)));
-        if !changes.iter().any(|change| is_touched(&change.old_key)) {
-            return Ok(());
-        }
-        let verb = if kind == WriteKind::Delete { "deleted" } else { "updated" };
-        let message =
-            format!("tuple to be {verb} was already modified by an operation triggered by the current command");
-        Err(SqlError::new(SqlState("27000"), message).with_hint(
-            "Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows.",
-        ))
     }
 }

@@ -21,7 +21,7 @@ use super::{
     plan::RowChange,
     read,
     run::{Run, Tables},
-    triggers::{Triggers, Untouched},
+    triggers::Triggers,
 };
 use crate::{
     counters::Counter,
@@ -82,14 +82,9 @@ pub(super) async fn run(
 }
 
 /// Keeps constraints after rows were changed, with the triggers of what foreign keys change further.
-pub(super) async fn settle(
-    run: &Run<'_>,
-    target: &Target,
-    work: &Work<'_>,
-    pairs: impl FnOnce() -> Vec<Pair>,
-) -> SqlResult<()> {
+pub(super) async fn settle(run: &Run<'_>, table: &Table, work: &Work<'_>, pairs: Vec<Pair>) -> SqlResult<()> {
     let statements = Mutex::default();
-    work.settle_with(&target.table, pairs, Some(&statements)).await?;
+    work.settle_with(table, || pairs, Some(&statements)).await?;
     for statement in statements.into_inner() {
         run.statement(statement).await?;
     }
@@ -105,12 +100,14 @@ pub(super) async fn replace(
 ) -> SqlResult<Rows> {
     let (mut kept, mut changed) = (Vec::with_capacity(written.len()), Vec::with_capacity(changes.len()));
     let txn = work.reader.txn(target.table.storage_id);
-    let (generated, untouched) =
-        (triggers.generated()?, triggers.run_statements().then(|| Untouched::new(txn, &changes)));
+    let generated = triggers.generated()?;
     for part in triggers.parts(written.into_iter().zip(changes).collect()) {
         let (written, changes) = part.into_iter().unzip();
         let (written, mut changes) = triggers.before_changes(target, tables, written, changes).await?;
-        untouched.iter().try_for_each(|untouched| untouched.check(txn, &changes, triggers.kind))?;
+        let keys = Vec::from_iter(changes.iter().map(|change| change.old_key.clone()));
+        if run.has_written(&target.table, &keys, work).await? {
+            return Err(run.written_twice(triggers.kind));
+        }
         changes.iter_mut().try_for_each(|change| generated.compute(&mut change.row, work))?;
         let certainty = work.certainty(target.table.storage_id);
         match triggers.kind {
@@ -134,8 +131,8 @@ pub(super) async fn replace(
     match triggers.kind {
         // Rows that move to another partition are settled when they are there.
         WriteKind::Delete if run.change().is_some_and(|change| change.kind == WriteKind::Update) => {}
-        WriteKind::Delete => settle(run, target, work, || Pair::deleted(&changes)).await?,
-        _ => settle(run, target, work, || Pair::updated(&changes)).await?,
+        WriteKind::Delete => run.queue_constraints(&target.table, || Pair::deleted(&changes)),
+        _ => run.queue_constraints(&target.table, || Pair::updated(&changes)),
     }
     triggers.after_changes(tables, &written, &changes)?;
     Ok(changes.into_iter().map(|change| change.row).zip(written).collect())
@@ -152,7 +149,9 @@ async fn merge(
     let mut round = 0;
     let merged = loop {
         let values = Arc::clone(&tables.values);
+        run.functions.reset();
         let merged = run.on_thread(move |part, run| part.statement.run_merge(run, &values)).await?;
+        run.functions.check_visibility(merged.len())?;
         let kept = tables.found.get(&change.oid).map(Vec::as_slice).unwrap_or_default();
         let old = merged.iter().filter_map(|merged| kept.get(merged.row.old?));
         let keys: Vec<Bytes> = old.map(|found| found.key.clone()).collect();
@@ -164,8 +163,7 @@ async fn merge(
         if round == MAX_ROUNDS {
             return Err(restless());
         }
-        reader = reader.at_fresh_snapshot();
-        *tables = run.tables(&work.reading(reader.clone())).await?;
+        reader = read_again(run, merged.len(), (tables, work)).await?;
     };
     let mut rows = Vec::new();
     for kind in change.events.iter().rev() {
@@ -187,6 +185,21 @@ async fn merge(
     Ok(rows)
 }
 
+/// Reads the tables again, because one of the `rows` that were computed has changed. Returns what they were read through.
+pub(super) async fn read_again(
+    run: &Run<'_>,
+    rows: usize,
+    (tables, work): (&mut Tables, &Work<'_>),
+) -> SqlResult<Reader> {
+    // PostgreSQL, too, computes the changed row twice.
+    if rows > 1 {
+        run.functions.check_repeatable("in a statement that meets a concurrent change of one of its rows")?;
+    }
+    let reader = run.reader_after_wait(work);
+    *tables = run.tables(&work.reading(reader.clone())).await?;
+    Ok(reader)
+}
+
 pub(super) async fn insert(
     run: &Run<'_>,
     (change, triggers): (&RowChange, &Triggers<'_, '_>),
@@ -194,8 +207,11 @@ pub(super) async fn insert(
     (tables, work): (&Tables, &Work<'_>),
     written: Vec<Written>,
 ) -> SqlResult<Rows> {
-    let parts = if change.conflict.is_some() { vec![written] } else { triggers.parts(written) };
+    let updates_read =
+        change.conflict.as_ref().is_some_and(|(_, updates)| *updates) && triggers.of_update().run_statements();
+    let parts = if updates_read { triggers.of_update().parts(written) } else { triggers.parts(written) };
     let (mut written, mut rows, generated) = (Vec::new(), Vec::new(), triggers.generated()?);
+    let (mut upserted, mut upserted_keys) = (Vec::new(), HashSet::new());
     for part in parts {
         let (part, first) = (triggers.before_rows(part).await?, rows.len());
         for one in &part {
@@ -209,22 +225,24 @@ pub(super) async fn insert(
         }
         written.extend(part);
         run.check_rows(RowCheck::Inserted, (&target.table, tables), rows[first..].iter().collect()).await?;
-        if change.conflict.is_none() {
+        if let Some((by, updates)) = &change.conflict {
+            let part = (work, std::mem::take(&mut rows));
+            upserted.extend(upsert((run, triggers), (by, *updates), target, tables, part, &mut upserted_keys).await?);
+        } else {
             let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
             target.insert(txn, &rows[first..], certainty).await?;
             work.reader.wrote(Counter::Inserted, &target.table, rows.len() - first);
         }
     }
-    if let Some((by, updates)) = &change.conflict {
-        let rows = upsert((run, triggers), (by, *updates), target, tables, (work, rows)).await?;
+    if change.conflict.is_some() {
         // RETURNING knows nothing of a row but its columns, and whether it is new.
         let blank = written.into_iter().next();
-        return Ok(rows
+        return Ok(upserted
             .into_iter()
             .filter_map(|(row, is_new)| Some((row, blank.clone()?.after_conflict(is_new))))
             .collect());
     }
-    work.settle(&target.table, || Pair::inserted(&rows)).await?;
+    run.queue_constraints(&target.table, || Pair::inserted(&rows));
     triggers.after_rows(&rows)?;
     Ok(rows.into_iter().zip(written).collect())
 }
@@ -255,16 +273,24 @@ async fn on_conflict(
     .await
 }
 
-/// INSERT … ON CONFLICT: the written rows, and whether each is new.
+/// INSERT … ON CONFLICT: the written rows, and whether each is new. `written_keys` collects the rows of the whole INSERT.
 async fn upsert(
     (run, triggers): (&Run<'_>, &Triggers<'_, '_>),
     (by, updates): (&Arbiters, bool),
     target: &Target,
     tables: &Tables,
     (work, rows): (&Work<'_>, Vec<Vec<Datum>>),
+    written_keys: &mut HashSet<Bytes>,
 ) -> SqlResult<Vec<(Vec<Datum>, bool)>> {
     let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
     let met = conflict::meet(target, by, updates, txn, rows, certainty).await?;
+    let keys = met.pairs().iter().map(|pair| target.codec.key(&pair.old)).collect::<SqlResult<Vec<Bytes>>>()?;
+    if keys.iter().any(|key| written_keys.contains(key)) {
+        return Err(conflict::twice());
+    }
+    if run.has_earlier_part() && run.has_written(&target.table, &keys, work).await? {
+        return Err(run.written_twice(WriteKind::Update));
+    }
     run.check_rows(RowCheck::BeforeUpdate, (&target.table, tables), met.pairs().iter().map(|pair| &pair.old).collect())
         .await?;
     let visible = |row: &[Datum]| read::visible(&target.table, row);
@@ -295,11 +321,13 @@ async fn upsert(
     let rows = resolved.write(target, by, txn, certainty, work.plant).await?;
     work.reader.wrote(Counter::Inserted, &target.table, fresh.len());
     work.reader.wrote(Counter::Updated, &target.table, rows.len() - fresh.len());
-    settle(run, target, work, || pairs.unwrap_or_default()).await?;
+    run.queue_constraints(&target.table, || pairs.unwrap_or_default());
     of_update.after(|| Ok(after))?;
     triggers.after_rows(&fresh)?;
     let fresh = fresh.iter().map(|row| target.codec.key(row)).collect::<SqlResult<HashSet<Bytes>>>()?;
-    rows.into_iter().map(|row| target.codec.key(&row).map(|key| (row, fresh.contains(&key)))).collect()
+    let keys = rows.iter().map(|row| target.codec.key(row)).collect::<SqlResult<Vec<Bytes>>>()?;
+    written_keys.extend(keys.iter().cloned());
+    Ok(rows.into_iter().zip(keys.iter().map(|key| fresh.contains(key))).collect())
 }
 
 pub(super) fn put(target: &Target, new: &[Value], row: &mut [Datum]) -> SqlResult<()> {
@@ -318,7 +346,9 @@ pub(super) async fn written(
 ) -> SqlResult<Vec<Written>> {
     let Some(plan) = &run.columns else {
         let values = Arc::clone(&tables.values);
-        return run.on_thread(move |part, run| part.statement.run_write(run, &values)).await;
+        run.functions.reset();
+        let written = run.on_thread(move |part, run| part.statement.run_write(run, &values)).await?;
+        return run.functions.check_visibility(written.len()).map(|()| written);
     };
     let width = if change.kind == WriteKind::Insert { 0 } else { target.table.columns.len() };
     let (mut found, mut places, mut rows) = (Vec::new(), HashMap::new(), Vec::new());

@@ -56,23 +56,27 @@ pub struct Typed {
 
 /// Types of a statement's parameters: what the client said, and what their places say.
 #[derive(Clone, Debug, Default)]
-pub struct ParamTypes(Vec<PgType>);
+pub struct ParamTypes {
+    types: Vec<PgType>,
+    /// What literals are read with. `None`: those that depend on a session are read at each run.
+    settings: Option<FormatSettings>,
+}
 
 impl ParamTypes {
     /// From what the client said; `Unknown` is "find out".
-    pub fn new(declared: &[PgType]) -> Self {
-        ParamTypes(declared.to_vec())
+    pub fn new(declared: &[PgType], settings: Option<FormatSettings>) -> Self {
+        ParamTypes { types: declared.to_vec(), settings }
     }
     /// The type of a parameter so far.
     fn get(&mut self, at: usize) -> PgType {
-        if self.0.len() <= at {
-            self.0.resize(at + 1, PgType::Unknown);
+        if self.types.len() <= at {
+            self.types.resize(at + 1, PgType::Unknown);
         }
-        self.0[at]
+        self.types[at]
     }
     /// The types found. Refused when no place has given a parameter its type: the row engine reports that.
     pub fn finish(self) -> Result<Vec<PgType>, Refusal> {
-        if self.0.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.0) }
+        if self.types.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.types) }
     }
 }
 
@@ -91,6 +95,14 @@ type Compiled = Result<Typed, Refusal>;
 
 fn typed(scalar: Scalar, column_type: impl Into<ColumnType>) -> Typed {
     Typed { scalar, column_type: column_type.into() }
+}
+
+/// Whether the value of a literal may depend on TimeZone, DateStyle, IntervalStyle or the clock. A date that begins with its year does not.
+fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
+    match pg_type {
+        PgType::Date | PgType::Timestamp => literal.bytes().take_while(u8::is_ascii_digit).count() != 4,
+        other => other == PgType::TimestampTz || !other.is_known(),
+    }
 }
 
 impl<'a> Compiler<'a> {
@@ -202,11 +214,13 @@ impl<'a> Compiler<'a> {
         Ok(match input.scalar {
             Scalar::Param(at) => {
                 self.params.get(at);
-                self.params.0[at] = to;
+                self.params.types[at] = to;
                 typed(Scalar::Param(at), to)
             }
-            Scalar::Literal(Datum::Text(text)) if to != PgType::TimestampTz && to.is_known() => {
-                // Depends on no setting but, for timestamptz, the time zone: that one is read when it runs.
+            Scalar::Literal(Datum::Text(text)) if let Some(settings) = &self.params.settings => {
+                typed(Scalar::Literal(catalog::types::text::parse_plain(&text, to, settings)?), to)
+            }
+            Scalar::Literal(Datum::Text(text)) if !depends_on_session(text.as_str(), to) => {
                 let value = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())?;
                 typed(Scalar::Literal(value), to)
             }
@@ -214,7 +228,7 @@ impl<'a> Compiler<'a> {
             Scalar::Literal(Datum::Text(text)) => {
                 // What no setting makes a value is an error now, while its place is known.
                 if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
-                    && error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED
+                    && ![SqlState::FEATURE_NOT_SUPPORTED, SqlState("22008")].contains(&error.sqlstate)
                 {
                     return Err(error.into());
                 }

@@ -202,6 +202,7 @@ impl Session {
             sequences: &backend.sequences,
             plant: gateway.plant(),
         };
+        within.callers.iter().for_each(|caller| caller.record(&plan, within.scope.snapshot().is_none()));
         let depth = self.settings.frames();
         let (plan, call) = (Arc::new(plan), Call { parameters: &[], within: &within.deeper(), backend: &backend });
         let done = match called {

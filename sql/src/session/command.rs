@@ -353,7 +353,10 @@ impl Session {
                 self.drop_temporary().await;
                 Ok(Running::done("DISCARD ALL"))
             }
-            DiscardObject::PLANS => Ok(Running::done("DISCARD PLANS")),
+            DiscardObject::PLANS => {
+                self.discard_plans();
+                Ok(Running::done("DISCARD PLANS"))
+            }
             DiscardObject::SEQUENCES => {
                 self.backend.sequences.forget();
                 Ok(Running::done("DISCARD SEQUENCES"))
@@ -378,12 +381,12 @@ impl Session {
     }
 
     /// What EXECUTE means: the prepared statement, and values for its parameters.
-    pub(super) fn executed(&self, statement: &Statement) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
+    pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
         let Statement::Execute { name: Some(name), parameters, .. } = statement else {
             return Err(plan::unsupported(statement));
         };
         let name = RelationName::new(name)?.name;
-        let prepared = Arc::clone(self.statements.get(&name).ok_or_else(|| no_statement(&name))?);
+        let prepared = self.statement(&name)?;
         let types = &prepared.plan.param_types;
         if parameters.len() != types.len() {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))

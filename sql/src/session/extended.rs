@@ -13,7 +13,8 @@ use super::{
     Active, Session, StatementDescription, Step,
     own::{self, Read},
     plan::{PlanKind, StatementPlan},
-    portal::{Portal, Prepared, Progress, Source, Tag, check_count, no_portal, no_statement},
+    portal::{Portal, Prepared, Progress, Source, Tag, check_count, no_portal},
+    revalidate::Analysis,
     step::Field,
 };
 use crate::statement::Command;
@@ -68,7 +69,16 @@ impl Session {
         };
         self.transaction.check()?;
         let plan = Arc::new(StatementPlan::plain(PlanKind::Own(own)));
-        Ok(Prepared { sql, command: Command::Empty, declared, plan, unparsed: false, simple: false, named: None })
+        Ok(Prepared {
+            sql,
+            command: Command::Empty,
+            declared,
+            plan,
+            analysis: None,
+            unparsed: false,
+            simple: false,
+            named: None,
+        })
     }
 
     pub(super) fn prepare_command(
@@ -77,8 +87,9 @@ impl Session {
         command: Command,
         declared: Vec<PgType>,
     ) -> SqlResult<Prepared> {
-        let facts = self.facts();
-        let plan = self.gateway.planner().plan(&sql, &command, &self.snapshot(), self.said(&declared, &facts));
+        let catalog = self.snapshot();
+        let facts = self.facts_in(Arc::clone(&catalog));
+        let plan = self.gateway.planner().plan(&sql, &command, &catalog, self.said(&declared, &facts));
         // In a failed transaction nobody cares whether the statement could be planned.
         if !plan.as_ref().is_ok_and(StatementPlan::ends_transaction) {
             self.transaction.check()?;
@@ -89,11 +100,8 @@ impl Session {
         }
         // From now on the types are fixed: planning again must find the same.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-        Ok(Prepared { sql, command, declared, plan: Arc::new(plan), unparsed: false, simple: false, named: None })
-    }
-
-    fn statement(&self, name: &str) -> SqlResult<&Arc<Prepared>> {
-        self.statements.get(name).ok_or_else(|| no_statement(name))
+        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
+        Ok(Prepared { sql, command, declared, plan, analysis, unparsed: false, simple: false, named: None })
     }
 
     /// Describe of a prepared statement.
@@ -133,7 +141,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<Portal> {
-        let prepared = Arc::clone(self.statement(statement)?);
+        let prepared = self.statement(statement)?;
         if !prepared.plan.ends_transaction() {
             self.transaction.check()?;
         }

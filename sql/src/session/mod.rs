@@ -51,6 +51,7 @@ mod past;
 pub mod plan;
 mod portal;
 pub(crate) mod regions;
+mod revalidate;
 mod run;
 mod savepoint;
 mod scroll;

@@ -12,7 +12,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     snapshot::{Actor, Searched},
     table_locks::Mode,
-    types::{ColumnType, Datum, PgType, Text, text},
+    types::{ColumnType, Datum, FormatSettings, PgType, Text, text, values},
 };
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ use crate::{
     },
     query::{self, normalise},
     row_engine::{RowChange, RowPlan},
-    scalar::{Env, Refusal},
+    scalar::{ParamTypes, Refusal},
     statement::{
         Command, CopyStatement, CreateAs, DeclareStatement, ExplainStatement, Moment, PrepareStatement,
         SequenceStatement, locate::locate, parse_one,
@@ -268,12 +268,12 @@ impl StatementPlan {
         }
     }
 
-    /// The result looks the same: as many columns of the same types.
+    /// The result looks the same: as many columns, of the same names and types.
     pub fn same_result(&self, other: &StatementPlan) -> bool {
-        let types = |plan: &StatementPlan| -> Option<Vec<ColumnType>> {
-            plan.fields.as_ref().map(|fields| fields.iter().map(|field| field.column_type).collect())
-        };
-        types(self) == types(other)
+        fn columns(plan: &StatementPlan) -> Option<Vec<(&str, ColumnType)>> {
+            plan.fields.as_ref().map(|fields| fields.iter().map(|field| (&*field.name, field.column_type)).collect())
+        }
+        columns(self) == columns(other)
     }
 
     /// It changes rows, by itself or in WITH.
@@ -359,16 +359,15 @@ impl StatementPlanner {
     }
 
     /// A statement of the simple protocol whose shape has a key plan, without parsing it. `None` before [`Self::learn`] has seen the shape.
-    pub fn simple(&self, sql: &str, catalog: &CatalogSnapshot) -> Option<Ready> {
+    pub fn simple(&self, sql: &str, catalog: &CatalogSnapshot, settings: &FormatSettings) -> Option<Ready> {
         let (key, literals) = Key::of(sql, catalog)?;
         let plan = self.keys.lock().get(&key).cloned()??;
-        // Parameters whose text depends on the session's time zone are parsed where it is known.
-        if plan.param_types.contains(&PgType::TimestampTz) {
-            return None;
-        }
+        // Without a time, 'now' and 'today' are errors: the transaction may not have begun yet.
+        let timeless = (settings.now_us != 0).then(|| FormatSettings { now_us: 0, ..settings.clone() });
+        let settings = timeless.as_ref().unwrap_or(settings);
         // What is wrong with a literal is said of the statement as it was written.
         let value = |(literal, pg_type): (&normalise::Literal, &PgType)| {
-            text::parse_plain(&Text::from(&*literal.value(sql)), *pg_type, Env::of_row(&[]).settings).ok()
+            text::parse_plain(&Text::from(&*literal.value(sql)), *pg_type, settings).ok()
         };
         let params = literals.iter().zip(&plan.param_types).map(value).collect::<Option<_>>()?;
         Some(Ready { plan, params })
@@ -401,7 +400,7 @@ impl StatementPlanner {
         // With parameters in places that want literals it may not even parse: then it has no key plan.
         let Ok(Command::Sql(statement)) = parse_one(&text) else { return None };
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        match compile::compile(&statement, catalog, types) {
+        match compile::compile(&statement, catalog, ParamTypes::new(types, None)) {
             Ok(compiled) if compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 Some(plan).filter(|plan| {
@@ -489,7 +488,8 @@ impl StatementPlanner {
         said: Said<'_>,
     ) -> SqlResult<StatementPlan> {
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        match compile::compile(statement, catalog, said.declared) {
+        let inputs = |types: &[PgType]| ParamTypes::new(types, Some(values::input_settings(said.facts)));
+        match compile::compile(statement, catalog, inputs(said.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
@@ -500,7 +500,10 @@ impl StatementPlanner {
             Ok(_) | Err(Refusal::Unknown) => {}
         }
         let plan = self.rows(sql, catalog, said, None)?;
-        Ok(StatementPlan { short: short_read(statement, &plan, catalog).map(Arc::new), ..plan })
+        Ok(StatementPlan {
+            short: short_read(statement, &plan, catalog, inputs(&plan.param_types)).map(Arc::new),
+            ..plan
+        })
     }
 
     /// Everything that has no key plan is the row engine's. `refused` is why there is none: it is said when that waits there, too.
@@ -536,12 +539,17 @@ impl StatementPlanner {
 }
 
 /// The short read for a plan of the row engine, if the statement has one with the same result types.
-fn short_read(statement: &Statement, plan: &StatementPlan, catalog: &CatalogSnapshot) -> Option<ShortRead> {
+fn short_read(
+    statement: &Statement,
+    plan: &StatementPlan,
+    catalog: &CatalogSnapshot,
+    inputs: ParamTypes,
+) -> Option<ShortRead> {
     let (Statement::Query(query), PlanKind::Rows(rows)) = (statement, &plan.kind) else { return None };
     if rows.calls || rows.volatile || rows.has_domain_parameters() || shows_names(plan) {
         return None;
     }
-    let short = short::compile(query, catalog, &plan.param_types)?;
+    let short = short::compile(query, catalog, inputs)?;
     let types = plan.fields.as_ref()?.iter().map(|field| &field.column_type.pg_type);
     (types.eq(&short.types) && is_permitted(&short.read, catalog)).then_some(short)
 }

@@ -13,6 +13,7 @@ use catalog::{
 use super::{
     copy::CopyOut,
     plan::StatementPlan,
+    revalidate::Analysis,
     scroll::CursorRows,
     step::{Field, RowBatch, RowShape},
     tables::Named,
@@ -35,6 +36,8 @@ pub(super) struct Prepared {
     /// As the client declared them.
     pub declared: Vec<PgType>,
     pub plan: Arc<StatementPlan>,
+    /// `None` for a statement that was not analysed, and after DISCARD PLANS.
+    pub analysis: Option<Arc<Analysis>>,
     /// Found by its shape in the simple protocol: `command` says nothing.
     pub unparsed: bool,
     /// Of the simple protocol: the client is told of its columns when it runs, and they may be others by then.

@@ -28,7 +28,7 @@ use super::{
     cancel::Guard,
     command::SchemaStatement,
     plan::{Linked, PlanKind, Said, StatementPlan},
-    portal::{Portal, Prepared, Progress, Running, Source, Tag},
+    portal::{Portal, Progress, Running, Source, Tag},
     step::{RowBatch, RowShape},
     transaction::State,
 };
@@ -37,7 +37,6 @@ use crate::{
     dml::{Isolation, Links, RowLocking, locking},
     keyplan::{KeyPlan, run as keyrun},
     row_engine::{self, Around, Budget, Call, Given, RowPlan, Within},
-    statement::parse_one,
     work::Work,
 };
 
@@ -75,7 +74,11 @@ impl Session {
 
     /// What `pg` may know of the session while a statement is planned.
     pub(super) fn facts(&self) -> pg::Facts {
-        let catalog = self.snapshot();
+        self.facts_in(self.snapshot())
+    }
+
+    /// [`Self::facts`] with the search path and the user of `catalog`.
+    pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::Facts {
         let (schemas, user) = (catalog.schemas(), pg::User::of(catalog));
         let (database, database_id) = (self.backend.database.name.clone(), self.backend.database.id);
         pg::Facts { schemas, user, database, database_id, ..values::facts(&self.settings.format, self.now_us()) }
@@ -274,12 +277,7 @@ impl Session {
     fn enter(&mut self, portal: &mut Portal) -> SqlResult<Option<(u32, Mode)>> {
         loop {
             let snapshot = self.snapshot();
-            if portal.plan.version != snapshot.version
-                || snapshot.private
-                || portal.plan.actor != snapshot.searched().actor
-            {
-                self.replan(portal, &snapshot)?;
-            }
+            self.revalidate(portal, &snapshot)?;
             portal.plan.check_privileges()?;
             portal.plan.check_populated(&snapshot)?;
             let past = portal.plan.as_of.is_some() || self.is_past();
@@ -305,37 +303,6 @@ impl Session {
         };
         let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
         self.transaction.fence.check().map(|()| entered)
-    }
-
-    /// Plans a portal's statement again, for another version of the catalog.
-    fn replan(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
-        let prepared = &portal.prepared;
-        let planner = self.gateway.planner();
-        if prepared.unparsed {
-            // Found by its shape, its literals as parameters.
-            planner.learn(&prepared.sql, snapshot);
-            if let Some(ready) = planner.simple(&prepared.sql, snapshot) {
-                portal.plan = ready.plan;
-                portal.params = ready.params;
-                return Ok(());
-            }
-            let command = parse_one(&prepared.sql)?;
-            portal.plan = Arc::new(planner.plan(&prepared.sql, &command, snapshot, self.said(&[], &self.facts()))?);
-            portal.params.clear();
-            return Ok(());
-        }
-        let plan =
-            planner.plan(&prepared.sql, &prepared.command, snapshot, self.said(&prepared.declared, &self.facts()))?;
-        let same = prepared.simple || plan.same_result(&portal.plan);
-        if !same || plan.param_types != portal.plan.param_types {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
-        }
-        portal.plan = Arc::new(plan);
-        // The statement's next run need not plan again.
-        if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
-            *kept = Arc::new(Prepared { plan: Arc::clone(&portal.plan), ..Prepared::clone(prepared) });
-        }
-        Ok(())
     }
 
     /// What was read may be shown: no table has changed under it, and the catalog lease still holds.

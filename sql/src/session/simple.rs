@@ -105,7 +105,9 @@ impl Session {
             return Ok(None);
         }
         let snapshot = self.snapshot();
-        let Some(ready) = self.gateway.planner().simple(trimmed, &snapshot) else { return Ok(None) };
+        let Some(ready) = self.gateway.planner().simple(trimmed, &snapshot, &self.settings.format) else {
+            return Ok(None);
+        };
         Ok(Some(self.portal(trimmed, ready.plan, ready.params)?))
     }
 
@@ -115,6 +117,7 @@ impl Session {
             command: Command::Empty,
             declared: Vec::new(),
             plan,
+            analysis: None,
             unparsed: true,
             simple: true,
             named: None,

@@ -409,7 +409,7 @@ impl Session {
             version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
         }
         // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
-        let is_filled = |id: &u32| self.gateway.noted().contains(&garbage::Garbage::Storage(*id));
+        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let rests_on_rows =
             pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
         let floor = if explicit || rests_on_rows { Floor::Pd } else { Floor::StartTs };

@@ -112,6 +112,17 @@ pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::Facts {
     pg::Facts { transaction_start: now, statement_start: now, ..opaque::facts(settings) }
 }
 
+/// The settings and the time with which a session of these facts reads literals.
+pub fn input_settings(facts: &pg::Facts) -> FormatSettings {
+    FormatSettings {
+        time_zone: facts.zone.clone(),
+        date_format: facts.date_format,
+        interval_style: facts.interval_style,
+        now_us: from_epoch(facts.transaction_start).unwrap_or(0),
+        ..FormatSettings::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,79 @@
+//! Which changes of the catalog invalidate the analysis of a prepared statement (PostgreSQL manual, PREPARE, "Notes"). PURE.
+
+use std::collections::BTreeSet;
+
+use pg::{
+    ObjectKind,
+    oids::{id_of, object_of},
+};
+
+use crate::{CatalogSnapshot, snapshot::Searched};
+
+impl Searched {
+    /// Both look for names in the same schemas, in the same order. The users may differ.
+    pub fn has_same_path(&self, other: &Searched) -> bool {
+        (&self.path, &self.temporary, self.temporary_at, self.builtins_at)
+            == (&other.path, &other.temporary, other.temporary_at, other.builtins_at)
+    }
+}
+
+/// The id of the descriptor behind a relation's or a function's oid; `None` for a built-in one.
+fn descriptor_id(oid: u32) -> Option<u32> {
+    object_of(oid).or_else(|| id_of(oid))
+}
+
+impl CatalogSnapshot {
+    /// Whether a statement that was analysed against `earlier` must be analysed again. `used`: the oids of its relations and functions.
+    pub fn invalidates(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> bool {
+        let differ = |kind| !self.of_kind(kind).eq(earlier.of_kind(kind));
+        !self.searched().has_same_path(earlier.searched())
+            || [ObjectKind::Schema, ObjectKind::Operator].into_iter().any(differ)
+            || used.iter().any(|oid| self.has_changed(earlier, *oid))
+    }
+
+    fn has_changed(&self, earlier: &CatalogSnapshot, oid: u32) -> bool {
+        let Some(id) = descriptor_id(oid) else { return false };
+        let [before, now] = [earlier, self].map(|catalog| {
+            let parts = catalog.users_of(id).filter(|part| matches!(part.kind, ObjectKind::Trigger | ObjectKind::Rule));
+            let protection = catalog.securable(oid).map(|object| catalog.protection(&object));
+            let policy_user = catalog.by_id(id).filter(|table| table.row_security).map(|_| catalog.searched().actor);
+            (
+                catalog.by_id(id),
+                catalog.sequence(id),
+                catalog.object(id),
+                Vec::from_iter(parts),
+                protection,
+                policy_user,
+            )
+        });
+        before != now
+    }
+
+    /// This catalog without the objects that have come into the search path since `earlier`, under the name of one of `used`.
+    /// `None` where there is no such object.
+    pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
+        let mut without = None;
+        for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {
+            for id in self.candidates(name).filter(|id| self.name_of_id(*id) != earlier.name_of_id(*id)) {
+                if self.searched().schemas().any(|schema| self.name_of_id(id) == Some((schema, name, is_function))) {
+                    let catalog = without.get_or_insert_with(|| self.clone());
+                    catalog.private = true;
+                    catalog.remove(id);
+                    catalog.remove_sequence(id);
+                    catalog.remove_object(id);
+                }
+            }
+        }
+        without
+    }
+
+    /// The schema and the name of a relation or a function, and whether it is a function.
+    fn name_of_id(&self, id: u32) -> Option<(&str, &str, bool)> {
+        let table = self.by_id(id).map(|table| (&*table.schema, &*table.name, false));
+        let sequence = self.sequence(id).map(|sequence| (&*sequence.schema, &*sequence.name, false));
+        let object = self.object(id).filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Function));
+        table
+            .or(sequence)
+            .or(object.map(|object| (&*object.schema, &*object.name, object.kind == ObjectKind::Function)))
+    }
+}
