@@ -50,7 +50,7 @@ class FlareDB:
 
     def __init__(self, folder, flags=(), pinned=True, name="FlareDB", binary=None, count=3):
         self.folder, self.flags, self.pinned, self.name, self.count = folder, list(flags), pinned, name, count
-        self.binary = str(pathlib.Path(binary or os.environ.get("FLAREDB_BIN") or "target/release/flaredb").resolve())
+        self.binary = str(pathlib.Path(binary or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb").resolve())
         self.processes = []
 
     def __enter__(self):

@@ -1,4 +1,4 @@
-//! Many seeds of every workload, each twice; and all of them together must have met every fault.
+//! Seeds of every workload, until together they have met every fault. `./dev seeds` runs many more.
 
 use sim::{
     cluster::Settings,
@@ -6,8 +6,10 @@ use sim::{
     run::{Kind, run},
 };
 
-/// Seeds of each workload, unless `FLAREDB_SIM_SEEDS` says otherwise: a minute or two on one core.
-const SEEDS: u64 = 10;
+/// Seeds of each workload that run twice, to show that they repeat, unless `FLAREDB_SIM_SEEDS` says otherwise.
+const SEEDS: u64 = 1;
+/// Further seeds that run, once each, while a wanted event has not happened yet.
+const EXTRA_SEEDS_MAX: u64 = 30;
 
 /// What no suite may leave out.
 const FAULTS: &[&str] = &[
@@ -40,10 +42,9 @@ fn suite(kind: Kind, wanted: &[&'static str]) {
     suite_of(kind, seeds(), &[FAULTS, wanted].concat());
 }
 
-/// What is rare may not happen in so many seeds: then up to twice as many more are run.
 fn suite_of(kind: Kind, seeds: u64, wanted: &[&'static str]) {
     let mut coverage = Coverage::default();
-    for seed in 1..=seeds * 3 {
+    for seed in 1..=seeds + EXTRA_SEEDS_MAX {
         if seed > seeds && coverage.missing(wanted).is_empty() {
             break;
         }
@@ -52,8 +53,10 @@ fn suite_of(kind: Kind, seeds: u64, wanted: &[&'static str]) {
         if let Err(reason) = &first.verdict {
             panic!("seed {seed}: {reason}\n  replay: {replay}");
         }
-        let second = run(seed, kind, &Settings::default());
-        assert_eq!(first.hash, second.hash, "seed {seed} does not repeat\n  replay: {replay}");
+        if seed <= seeds {
+            let second = run(seed, kind, &Settings::default());
+            assert_eq!(first.hash, second.hash, "seed {seed} does not repeat\n  replay: {replay}");
+        }
         coverage.merge(&first.coverage);
     }
     println!("{kind:?}: {coverage}");
