@@ -180,6 +180,15 @@ impl Sequences {
         }
     }
 
+    /// Where a sequence stands now, whatever the snapshot of `txn`. Only AS OF SYSTEM TIME reads an older value.
+    pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
+        if txn.is_historical() {
+            return store::sequence_value(txn, sequence).await;
+        }
+        self.give_back().await;
+        store::sequence_value(&self.pools.client.begin().await?, sequence).await
+    }
+
     /// A statement begins: it must not use what an interrupted one has reserved.
     pub fn forget_ahead(&self) {
         self.seen.lock().ahead.clear();

@@ -26,6 +26,7 @@ use crate::{
         cluster::{self, View},
         oids,
     },
+    table_locks::Mode,
     types::ColumnType,
 };
 
@@ -72,6 +73,8 @@ struct Wanted<'a> {
     constraints: bool,
     /// Functions may run.
     runs: bool,
+    /// PL/pgSQL's EXECUTE names all tables.
+    dynamic: bool,
 }
 
 /// What the names of a statement mean.
@@ -81,19 +84,12 @@ pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     wanted.names()
 }
 
-/// The text of a statement, and those of the objects that it can name.
-pub fn texts(sql: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
-    let mut wanted = Wanted::new(sql, snapshot);
+/// The locks of the tables that a statement, its functions and its triggers name. A dynamic statement takes its own when it runs.
+pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut wanted = Wanted { dynamic: false, ..Wanted::new(sql, snapshot) };
     wanted.follow();
-    let made = wanted.objects.values().flat_map(|object| object.statements.iter().cloned());
-    std::iter::once(sql.to_owned()).chain(made).collect()
-}
-
-/// The ids of the tables that a statement, its functions and its triggers can name.
-pub fn tables(sql: &str, snapshot: &CatalogSnapshot) -> Vec<u32> {
-    let mut wanted = Wanted::new(sql, snapshot);
-    wanted.follow();
-    wanted.tables.into_keys().collect()
+    let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
+    wanted.tables.into_keys().map(|id| (id, mode)).collect()
 }
 
 /// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.
@@ -252,6 +248,7 @@ impl<'a> Wanted<'a> {
             speaks: false,
             constraints: false,
             runs: true,
+            dynamic: true,
         }
     }
 
@@ -354,7 +351,11 @@ impl<'a> Wanted<'a> {
             self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
         }
         // What PL/pgSQL's EXECUTE runs is not known before it does.
-        if self.runs && words.contains("execute") && (words.contains("language") || words.contains("do")) {
+        if self.runs
+            && self.dynamic
+            && words.contains("execute")
+            && (words.contains("language") || words.contains("do"))
+        {
             snapshot.tables().for_each(|table| self.table(table));
         }
         // Many tables may have a trigger of one name. A statement means those of the tables that it names.

@@ -10,6 +10,7 @@ use rupg_types::{Value, oid};
 
 use crate::{
     Facts, Names,
+    compat::wait_policy,
     extensions::base_type,
     fifteen, fold,
     here::Here,
@@ -162,8 +163,9 @@ impl Statement {
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
-            let analysed =
-                Self::analysed(parsed, &names, facts, declared, |here| rupg_analyze::analyze(&node, here, &parameters));
+            let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
+                wait_policy::restore(rupg_analyze::analyze(&node, here, &parameters)?, &node, names.catalog())
+            });
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
@@ -192,7 +194,11 @@ impl Statement {
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
             let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
-                rupg_analyze::analyze_product(product, here, &parameters)
+                wait_policy::restore(
+                    rupg_analyze::analyze_product(product, here, &parameters)?,
+                    &product.stmt,
+                    names.catalog(),
+                )
             })?;
             match &analysed.query.write {
                 Some(_) => Ok((analysed, product.sets_tag)),

@@ -21,6 +21,7 @@ use rupg_types::{
 
 use crate::{
     Facts, Host, Names,
+    compat::wait_policy,
     cursor::Motion,
     extensions,
     facts::User,
@@ -164,7 +165,8 @@ impl Spi for Calls<'_, '_> {
         names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default()
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
-        let (rows, count) = self.run(self.statement(plan.query())?, parameters)?;
+        let (rows, count) =
+            self.run(self.statement(&*wait_policy::restore_in_plpgsql(plan.query(), self)?)?, parameters)?;
         // The interpreter computes the text of EXECUTE through this call, and does not say what the text is for.
         if let ([row], true) = (&rows[..], self.here.calls().is_dynamic.get())
             && let [Value::Text(text)] = &row[..]
@@ -186,7 +188,7 @@ impl Spi for Calls<'_, '_> {
         _: &str,
         options: i32,
     ) -> Result<String> {
-        let statement = self.statement(plan.query())?;
+        let statement = self.statement(&*wait_policy::restore_in_plpgsql(plan.query(), self)?)?;
         let (rows, _) = self.run(statement.clone(), parameters)?;
         let name = name.map_or_else(|| self.new_portal_name(), str::to_owned);
         self.cursors.lock().open(name.clone(), statement, rows, options & CURSOR_OPT_NO_SCROLL == 0)?;
@@ -361,6 +363,7 @@ pub(crate) fn run_sql(
                 });
                 let query = query.map_err(context)?;
                 let query = query.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
+                let query = wait_policy::restore(query, &script.statements[at].0, &calls.catalog())?;
                 Rc::clone(running.queries.borrow_mut().entry(key).or_insert(Rc::new(query)))
             }
         };

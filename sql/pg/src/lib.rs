@@ -41,6 +41,7 @@ pub mod call_scope;
 mod calls;
 mod caseless;
 pub mod comment;
+mod compat;
 pub mod computation;
 pub mod copy;
 pub mod cursor;

@@ -11,6 +11,7 @@ use rupg_types::{Value, oid};
 
 use crate::{
     calls,
+    compat::wait_policy::{self, WaitPolicy},
     host::Run,
     parsed::not_yet,
     statement::{Statement, Tables},
@@ -30,6 +31,8 @@ pub struct Marked {
     pub table: u32,
     /// How.
     pub strength: Strength,
+    /// NOWAIT, SKIP LOCKED.
+    pub wait: WaitPolicy,
     /// Their places among the rows of the table that the run was given.
     pub rows: Vec<usize>,
 }
@@ -40,6 +43,15 @@ impl Statement {
         let mut locks = false;
         visit(&self.query, &mut |query| locks |= !query.row_marks.is_empty());
         locks
+    }
+
+    /// The oids of the tables that its locking clauses cover.
+    pub fn locked_tables(&self) -> Vec<u32> {
+        let mut tables = Vec::new();
+        visit(&self.query, &mut |query| {
+            tables.extend(query.row_marks.iter().map(|mark| query.relations[mark.relation].oid))
+        });
+        tables
     }
 
     /// The rows that its locking clauses pick among these. 0A000 for one in a query that cannot run by itself.
@@ -93,8 +105,8 @@ impl Statement {
                     found.entry(table).or_default().push(place);
                 }
             }
-            let strength = strength(mark.strength);
-            all.extend(found.into_iter().map(|(table, rows)| Marked { table, strength, rows }));
+            let (strength, wait) = (strength(mark.strength), wait_policy::split(mark.strength).1);
+            all.extend(found.into_iter().map(|(table, rows)| Marked { table, strength, wait, rows }));
         }
         Ok(())
     }

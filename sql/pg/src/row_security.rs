@@ -273,7 +273,8 @@ impl Rewrite<'_> {
         let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;
         let parsed =
             parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(gone)?;
-        let mut query = rupg_analyze::analyze(&parsed.node, self.here, &Params::default())?;
+        let query = rupg_analyze::analyze(&parsed.node, self.here, &Params::default())?;
+        let mut query = crate::compat::wait_policy::restore(query, &parsed.node, self.names.catalog())?;
         let mut condition = query.relations.pop().and_then(|view| view.subquery?.filter).ok_or_else(gone)?;
         // The first two entries are the hidden view and the policy's own table.
         for mut perm in query.perms.into_iter().skip(2) {

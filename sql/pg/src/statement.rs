@@ -251,14 +251,15 @@ impl Statement {
     /// PostgreSQL's name of a statement that writes or locks rows.
     pub(crate) fn writing_command(&self) -> Option<&'static str> {
         use rupg_sql::nodes::LockClauseStrength as Lock;
-        Some(match (self.query.write.as_ref().map(|write| write.kind), self.query.row_marks.first()) {
+        let lock = self.query.row_marks.first().map(|mark| crate::compat::wait_policy::split(mark.strength).0);
+        Some(match (self.query.write.as_ref().map(|write| write.kind), lock) {
             (Some(WriteKind::Insert), _) => "INSERT",
             (Some(WriteKind::Update), _) => "UPDATE",
             (Some(WriteKind::Delete), _) => "DELETE",
             (Some(WriteKind::Merge), _) => "MERGE",
-            (None, Some(mark)) if mark.strength == Lock::LCS_FORKEYSHARE => "SELECT FOR KEY SHARE",
-            (None, Some(mark)) if mark.strength == Lock::LCS_FORSHARE => "SELECT FOR SHARE",
-            (None, Some(mark)) if mark.strength == Lock::LCS_FORNOKEYUPDATE => "SELECT FOR NO KEY UPDATE",
+            (None, Some(Lock::LCS_FORKEYSHARE)) => "SELECT FOR KEY SHARE",
+            (None, Some(Lock::LCS_FORSHARE)) => "SELECT FOR SHARE",
+            (None, Some(Lock::LCS_FORNOKEYUPDATE)) => "SELECT FOR NO KEY UPDATE",
             (None, Some(_)) => "SELECT FOR UPDATE",
             (None, None) if self.query.ctes.iter().any(|cte| cte.write.is_some()) => "SELECT",
             (None, None) => return None,

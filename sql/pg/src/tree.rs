@@ -13,7 +13,9 @@ pub use rupg_analyze::{
     SubLinkKind, Target, Var, WindowClause, WindowFunc,
 };
 
+pub use crate::compat::wait_policy::WaitPolicy;
 use crate::{
+    compat::wait_policy,
     extensions,
     oids::object_of,
     own,
@@ -161,7 +163,7 @@ pub enum Strength {
 
 /// How a clause locks.
 pub(crate) fn strength(said: LockClauseStrength) -> Strength {
-    match said {
+    match wait_policy::split(said).0 {
         LockClauseStrength::LCS_FORKEYSHARE => Strength::KeyShare,
         LockClauseStrength::LCS_FORSHARE => Strength::Share,
         LockClauseStrength::LCS_FORNOKEYUPDATE => Strength::NoKeyUpdate,
@@ -170,8 +172,8 @@ pub(crate) fn strength(said: LockClauseStrength) -> Strength {
 }
 
 /// The relations of a query whose rows it locks, and how.
-pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength)> {
-    query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength)))
+pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength, WaitPolicy)> {
+    query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength), wait_policy::split(mark.strength).1))
 }
 
 /// The views and subqueries that a query's locking clause covers.

@@ -65,8 +65,13 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
 struct Counts {
     session: [u32; 2],
     transaction: [u32; 2],
-    /// The mode it has for all others: the strongest it was ever asked for since it was last free.
-    exclusive: bool,
+}
+
+impl Counts {
+    /// Whether it is held in the shared mode, or else in the exclusive one.
+    fn has(&self, shared: bool) -> bool {
+        self.session[usize::from(shared)] > 0 || self.transaction[usize::from(shared)] > 0
+    }
 }
 
 /// Until when a lock is held.
@@ -97,7 +102,7 @@ impl Held {
     }
     /// It is held in this mode or a stronger one: nobody has to be asked.
     pub fn covers(&self, name: Name, shared: bool) -> bool {
-        self.locks.get(&name).is_some_and(|counts| counts.exclusive || shared)
+        self.locks.get(&name).is_some_and(|counts| counts.has(false) || shared)
     }
     /// It is held.
     pub fn holds(&self, name: Name) -> bool {
@@ -106,7 +111,6 @@ impl Held {
     /// Once more.
     pub fn add(&mut self, name: Name, shared: bool, scope: Scope) {
         let counts = self.locks.entry(name).or_default();
-        counts.exclusive |= !shared;
         match scope {
             Scope::Session => counts.session[usize::from(shared)] += 1,
             Scope::Transaction => {
@@ -115,45 +119,49 @@ impl Held {
             }
         }
     }
-    /// The session unlocks. `None`: it did not hold it so; otherwise whether nothing of it is left.
+    /// The session unlocks. `None`: it did not hold it so; otherwise whether the lock is now weaker or free.
     pub fn remove(&mut self, name: Name, shared: bool) -> Option<bool> {
         let counts = self.locks.get_mut(&name)?;
         let count = &mut counts.session[usize::from(shared)];
         *count = count.checked_sub(1)?;
-        Some(self.settle(name))
+        Some(self.settle(name, shared))
     }
     /// How many the transaction has taken: a place for [`Held::end_since`].
     pub fn place(&self) -> usize {
         self.order.len()
     }
-    /// The transaction gives back what it took since `place`: the locks of which nothing is left.
+    /// The transaction gives back what it took since `place`: the locks that are now weaker or free.
     pub fn end_since(&mut self, place: usize) -> Vec<Name> {
         let mut gone = Vec::new();
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {
             if let Some(counts) = self.locks.get_mut(&name) {
                 counts.transaction[usize::from(shared)] -= 1;
-                if self.settle(name) {
+                if self.settle(name, shared) {
                     gone.push(name);
                 }
             }
         }
         gone
     }
-    /// All that the session has taken for itself is unlocked: the locks of which nothing is left.
+    /// All that the session has taken for itself is unlocked: the locks that are now weaker or free.
     pub fn end_session(&mut self) -> Vec<Name> {
         let names: Vec<Name> = self.locks.keys().copied().collect();
         let unlock = |name: &Name| {
+            let was_shared = !self.covers(*name, false);
             if let Some(counts) = self.locks.get_mut(name) {
                 counts.session = [0, 0];
             }
-            self.settle(*name)
+            self.settle(*name, was_shared)
         };
         names.into_iter().filter(unlock).collect()
     }
 
-    fn settle(&mut self, name: Name) -> bool {
-        let free = |counts: &Counts| counts.session == [0, 0] && counts.transaction == [0, 0];
-        self.locks.get(&name).is_some_and(free) && self.locks.remove(&name).is_some()
+    /// Forgets a lock of which nothing is left. Returns whether the lock no longer covers the mode that was given back.
+    fn settle(&mut self, name: Name, shared: bool) -> bool {
+        if self.locks.get(&name).is_some_and(|counts| !counts.has(true) && !counts.has(false)) {
+            self.locks.remove(&name);
+        }
+        !self.covers(name, shared)
     }
 }
 
@@ -172,7 +180,7 @@ mod tests {
         held.add(A, true, Scope::Transaction);
         assert!(held.covers(A, false) && held.covers(A, true) && !held.covers(B, true));
         assert_eq!(held.remove(A, true), None, "it is the transaction's");
-        assert_eq!((held.remove(A, false), held.remove(A, false)), (Some(false), Some(false)));
+        assert_eq!((held.remove(A, false), held.remove(A, false)), (Some(false), Some(true)));
         assert_eq!(held.remove(A, false), None);
         assert_eq!(held.end_since(0), [A]);
         assert!(held.is_empty());

@@ -13,8 +13,6 @@
 //! A session stands in the queues with a transaction of its own, its owner, as locks may outlive the session's transaction. For deadlocks over
 //! advisory and other locks the two are twins: while one of them waits, the other does not go on (`kv::deadlock`).
 //!
-//! Difference from PostgreSQL: a lock that was taken exclusively stays exclusive until all of it is unlocked.
-//!
 //! | file | |
 //! | --- | --- |
 //! | `name` | keys (PURE) |
@@ -102,6 +100,7 @@ pub struct Ask {
 struct Taking<'a> {
     advisory: &'a Arc<Advisory>,
     name: Name,
+    shared: bool,
 }
 
 impl Advisory {
@@ -181,7 +180,7 @@ impl Advisory {
             (mode, on_locked)
         };
         let owner = self.ask().await?;
-        let _taking = Taking { advisory: self, name };
+        let _taking = Taking { advisory: self, name, shared };
         match owner
             .lock_rows(&[name.queue()], &RowLock { mode, on_locked, absent: true, label: ask.label.clone() })
             .await
@@ -322,7 +321,7 @@ impl Advisory {
         Ok(dead)
     }
 
-    /// Starts to free locks that the session does not count any more.
+    /// Starts to free locks that the session does not count any more, or to weaken those that it now only shares.
     fn free(self: &Arc<Self>, names: Vec<Name>) {
         if names.is_empty() {
             return;
@@ -341,9 +340,11 @@ impl Advisory {
     }
 
     async fn leave(&self, names: &[Name]) {
+        let (shared, free): (Vec<Name>, Vec<Name>) =
+            names.iter().partition(|name| self.state.lock().held.holds(**name));
         let mut pause = FIRST_PAUSE;
         for attempt in 1.. {
-            match self.try_leave(names).await {
+            match self.try_leave(names, &shared).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) if attempt >= LEAVE_ATTEMPTS => {
@@ -357,8 +358,9 @@ impl Advisory {
         }
         let owner = self.state.lock().owner.clone();
         if let Some(owner) = owner {
-            let keys: Vec<Bytes> = names.iter().map(|name| name.queue()).collect();
-            owner.give_up_rows(&keys).await;
+            let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue()));
+            owner.give_up_rows(&queues(free)).await;
+            owner.downgrade_rows(&queues(shared), RowLockMode::Share).await;
         }
         let mut state = self.state.lock();
         if state.held.is_empty()
@@ -370,7 +372,7 @@ impl Advisory {
         }
     }
 
-    async fn try_leave(&self, names: &[Name]) -> SqlResult<bool> {
+    async fn try_leave(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
         let (txn, me) = (self.config.client.begin().await?, self.me(true));
         let mut left = Vec::new();
         for name in names {
@@ -378,6 +380,7 @@ impl Advisory {
             let before = holders.len();
             holders.retain(|holder| !holder.is(&me));
             if holders.len() < before {
+                holders.extend(shared.contains(name).then_some(me));
                 left.push((name.holders(), holders));
             }
         }
@@ -390,7 +393,7 @@ impl Drop for Taking<'_> {
         let unwanted = {
             let mut state = self.advisory.state.lock();
             state.asking -= 1;
-            !state.held.holds(self.name)
+            !state.held.covers(self.name, self.shared)
         };
         if unwanted {
             self.advisory.free(vec![self.name]);

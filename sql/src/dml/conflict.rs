@@ -9,7 +9,7 @@ use catalog::{
     planted::Plant,
     types::Datum,
 };
-use kv::{RowLockMode, Txn};
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{
     Certainty, Target, foreign,
@@ -59,6 +59,8 @@ pub struct Met {
 struct Meeting {
     keys: Vec<Bytes>,
     there: Option<(Bytes, Bytes)>,
+    /// The key of the index entry that has led to that row.
+    entry: Option<Bytes>,
 }
 
 /// Looks the rows up by the conflict's arbiters. `updates`: DO UPDATE; what DO NOTHING leaves out is left out.
@@ -73,7 +75,7 @@ pub async fn meet(
     rows.iter().try_for_each(|row| target.check_row(row))?;
     let meetings = settled(target, by, updates, txn, &rows, certainty).await?;
     let (mut met, mut seen) = (Met::default(), HashSet::new());
-    for (at, (row, Meeting { keys, there })) in rows.into_iter().zip(meetings).enumerate() {
+    for (at, (row, Meeting { keys, there, .. })) in rows.into_iter().zip(meetings).enumerate() {
         let again = keys.iter().any(|key| seen.contains(key));
         match (updates, there) {
             (false, there) if again || there.is_some() => continue,
@@ -102,13 +104,40 @@ async fn settled(
     let mut reading = txn.clone();
     for _ in 0..MAX_ROUNDS {
         let meetings = look_up(target, by, &reading, rows).await?;
-        let Certainty::Locked(locking) = certainty else { return Ok(meetings) };
-        if hold(&reading, locking, &meetings, updates).await? {
+        let is_current = updates || conflicts_remain(&reading, &meetings, certainty).await?;
+        let Certainty::Locked(locking) = certainty else {
+            // The session repeats the statement, with locks.
+            return if is_current { Ok(meetings) } else { Err(restless()) };
+        };
+        if is_current && hold(&reading, locking, &meetings, updates).await? {
             return Ok(meetings);
         }
         reading = txn.at_fresh_snapshot();
     }
     Err(restless())
+}
+
+/// For DO NOTHING: waits for the writers of the conflicting rows, and says whether those rows still have their keys. Takes no lock.
+/// A statement that runs without locks does not wait, and gets `false`.
+async fn conflicts_remain(txn: &Txn, meetings: &[Meeting], certainty: Certainty<'_>) -> SqlResult<bool> {
+    let rows = Vec::from_iter(meetings.iter().filter_map(|meeting| Some(meeting.there.as_ref()?.0.clone())));
+    let entries = Vec::from_iter(meetings.iter().filter_map(|meeting| meeting.entry.clone()));
+    for mut keys in [rows, entries] {
+        keys.retain(|key| txn.own(key).is_none());
+        let probed: Vec<LockedRow> = match certainty {
+            Certainty::Read => return Ok(true),
+            Certainty::Locked(locking) => locking.lock(txn, &keys, RowLockMode::Probe, false).await?,
+            Certainty::AtCommit => {
+                let probe =
+                    RowLock { mode: RowLockMode::Probe, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
+                txn.lock_rows(&keys, &probe).await?
+            }
+        };
+        if probed.iter().any(|row| row.value.is_none()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Locks what was found and what was not; `false` when some of it has changed since. Rows come before entries, as they do where
@@ -148,6 +177,7 @@ async fn look_up(target: &Target, by: &Arbiters, txn: &Txn, rows: &[Vec<Datum>])
         for ((at, entry), value) in unique.into_iter().zip(found) {
             meetings[at].keys.push(entry.key.clone());
             if let Some(value) = value.filter(|_| meetings[at].there.is_none()) {
+                meetings[at].entry = Some(entry.key.clone());
                 asked.push(at);
                 theirs.push(index.row_key(&entry.key, &value)?);
             }

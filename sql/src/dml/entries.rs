@@ -16,7 +16,7 @@ use catalog::{
 };
 use kv::Txn;
 
-use super::{Certainty, Target, target::Change};
+use super::{Certainty, Target, locking::check_duplicate, target::Change};
 use crate::codec::{Entry, IndexCodec};
 
 /// An entry to be written, and the row it is of.
@@ -129,6 +129,11 @@ impl Target {
                     return Ok(());
                 }
                 let rows = locking.lock_new(txn, &all, unique.len()).await?;
+                for (key, entry) in keys().zip(&rows) {
+                    if let Some(value) = &entry.value {
+                        check_duplicate(txn, &index.row_key(&key, value)?, entry)?;
+                    }
+                }
                 rows.iter().take(unique.len()).map(|row| row.value.is_some()).collect()
             }
         };

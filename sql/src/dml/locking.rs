@@ -15,8 +15,11 @@ use bytes::Bytes;
 use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
+    types::Datum,
 };
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
+
+use crate::codec::TableCodec;
 
 /// How often a statement looks for its rows again because locked ones had changed. Each time it has more of them locked,
 /// and those change no more.
@@ -111,14 +114,15 @@ impl RowLocking {
     }
 
     /// Locks keys, the first `new` of which are to be new, with rows or without. One of those that has a row is the caller's to tell
-    /// (23505), even if the transaction's snapshot does not have it.
+    /// (23505), even if the transaction's snapshot does not have it; 40001 as [`check_duplicate`] says.
     pub async fn lock_new(&self, txn: &Txn, keys: &[Bytes], new: usize) -> SqlResult<Vec<LockedRow>> {
         let on_locked = self.timeout.map_or(OnLocked::Wait, OnLocked::WaitFor);
-        let lock = RowLock { mode: RowLockMode::Update, on_locked, absent: true, label: self.label.clone() };
+        let lock = RowLock { mode: RowLockMode::KeyWrite, on_locked, absent: true, label: self.label.clone() };
         let rows = txn.lock_rows(keys, &lock).await?;
         if rows.iter().take(new).all(|row| row.value.is_none()) {
             self.check(txn, &rows)?;
         }
+        keys.iter().zip(&rows).take(new).try_for_each(|(key, row)| check_duplicate(txn, key, row))?;
         Ok(rows)
     }
 
@@ -136,13 +140,16 @@ impl RowLocking {
             (other, _) => other,
         };
         let lock = RowLock { mode, on_locked, absent: false, label: self.label.clone() };
-        let rows = txn.lock_rows(keys, &lock).await.map_err(|error| match error {
+        let mut rows = txn.lock_rows(keys, &lock).await.map_err(|error| match error {
             kv::Error::RowLocked { .. } => {
                 let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
                 SqlError::new(SqlState::LOCK_NOT_AVAILABLE, message)
             }
             other => other.into(),
         })?;
+        if mode == RowLockMode::KeyShare && self.isolation.keeps_snapshot() {
+            Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
+        }
         self.check(txn, &rows)?;
         Ok(rows)
     }
@@ -154,6 +161,44 @@ impl RowLocking {
             false => Ok(()),
         }
     }
+}
+
+/// 40001 for a duplicate that another transaction has committed where this serializable transaction has read (manual, 13.2.3).
+pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
+    match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
+        true => Err(SqlError::serialization("Another transaction inserted a key that this one has read as absent.")),
+        false => Ok(()),
+    }
+}
+
+/// FOR KEY SHARE does not conflict with an update that keeps the row's keys. Such rows are put back as the snapshot has them.
+async fn ignore_non_key_updates(
+    txn: &Txn,
+    table: &TableDescriptor,
+    keys: &[Bytes],
+    rows: &mut [LockedRow],
+) -> SqlResult<()> {
+    let codec = TableCodec::new(table);
+    for (key, row) in keys.iter().zip(rows) {
+        if row.commit_ts > txn.first_snapshot()
+            && let Some(newest) = &row.value
+            && let Some(seen) = txn.get(key).await?
+            && !unique_values_differ(table, &codec.decode(key, &seen)?, &codec.decode(key, newest)?)
+        {
+            *row = LockedRow { value: Some(seen), ..LockedRow::default() };
+        }
+    }
+    Ok(())
+}
+
+/// The positions of the columns of the unique indexes that a foreign key could reference.
+pub fn unique_columns(table: &TableDescriptor) -> impl Iterator<Item = usize> {
+    table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns).map(|column| column.at)
+}
+
+/// Whether two versions of a row differ in one of the [`unique_columns`].
+pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
+    unique_columns(table).any(|at| old.get(at) != new.get(at))
 }
 
 /// One of them has changed since the snapshot that `txn` reads: what was read of it is out of date.

@@ -133,10 +133,6 @@ impl Streamed<'_> {
         let (target, work) = (self.target, self.work);
         let storage_id = target.table.storage_id;
         let certainty = work.certainty(storage_id);
-        let mode = match assigned {
-            Some(assigned) => target.update_lock(assigned.iter().copied()),
-            None => RowLockMode::Update,
-        };
         let mut source = self.plan.start(reader.clone()).await?;
         let (mut count, mut seen) = (0, Seen::new(self.plan.joins));
         loop {
@@ -150,6 +146,7 @@ impl Streamed<'_> {
             if let Some(locking) = work.locking(storage_id) {
                 let keys: Vec<Bytes> = changes.iter().map(|change| change.old_key.clone()).collect();
                 let txn = reader.txn(storage_id);
+                let mode = if assigned.is_some() { target.update_lock(&changes) } else { RowLockMode::KeyWrite };
                 let locked = locking.lock(txn, &keys, mode, false).await?;
                 if changed_since(txn, &locked).await? {
                     if let (Some(place), true) = (place, count > 0) {

@@ -13,7 +13,7 @@ use catalog::{
 };
 use kv::{RowLockMode, Txn};
 
-use super::{Certainty, special_indexes};
+use super::{Certainty, locking::unique_values_differ, special_indexes};
 use crate::{
     codec::{IndexCodec, TableCodec},
     ddl::check::Check,
@@ -106,6 +106,7 @@ impl Target {
 
     /// Changes rows. Moves to another key are deletes first, then inserts, so that rows may trade places.
     pub async fn update(&self, txn: &Txn, changes: &[Change], certainty: Certainty<'_>, plant: Plant) -> SqlResult<()> {
+        self.lock_changed_keys(txn, changes, certainty).await?;
         let mut moved = Vec::new();
         for (at, change) in changes.iter().enumerate() {
             self.make_room_at(txn, at).await?;
@@ -162,14 +163,30 @@ impl Target {
         }
     }
 
-    /// The lock that an UPDATE of these columns takes: as in PostgreSQL a weaker one when no key changes.
-    pub fn update_lock(&self, mut assigned: impl Iterator<Item = usize>) -> RowLockMode {
-        let unique = self.table.indexes.iter().filter(|index| index.unique);
-        let in_unique = |at: &usize| unique.clone().any(|index| index.columns.iter().any(|column| column.at == *at));
-        match assigned.any(|at| self.table.key.contains(&at) || in_unique(&at)) {
-            true => RowLockMode::Update,
+    /// The lock that an UPDATE takes: as in PostgreSQL a weaker one when the value of no key changes (manual, 13.3.2).
+    pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
+        match changes.iter().any(|change| self.changes_key(change)) {
+            true => RowLockMode::KeyWrite,
             false => RowLockMode::NoKeyUpdate,
         }
+    }
+
+    fn changes_key(&self, change: &Change) -> bool {
+        unique_values_differ(&self.table, &change.old, &change.row)
+            || self.table.key.iter().any(|at| change.row[*at].is_null())
+            || !self.codec.key(&change.row).is_ok_and(|key| key == change.old_key)
+    }
+
+    /// Strengthens the locks of rows whose keys change. Triggers, ON CONFLICT and MERGE decide that after the rows are locked.
+    async fn lock_changed_keys(&self, txn: &Txn, changes: &[Change], certainty: Certainty<'_>) -> SqlResult<()> {
+        let Certainty::Locked(locking) = certainty else { return Ok(()) };
+        let is_weak =
+            |change: &&Change| self.changes_key(change) && !txn.holds_row(&change.old_key, RowLockMode::KeyWrite);
+        let keys = Vec::from_iter(changes.iter().filter(is_weak).map(|change| change.old_key.clone()));
+        if !keys.is_empty() {
+            Box::pin(locking.lock(txn, &keys, RowLockMode::KeyWrite, false)).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn put_new(&self, txn: &Txn, key: Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {

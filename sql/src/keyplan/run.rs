@@ -19,7 +19,11 @@ use super::{
 use crate::{
     codec::{KeyForm, TableCodec, row::Stored},
     counters::Counter,
-    dml::{Pair, Projection, Target, target::Change},
+    dml::{
+        Pair, Projection, Target,
+        locking::{MAX_ROUNDS, restless, unique_columns},
+        target::Change,
+    },
     query::scan::bounds::{Fitted, Spans},
     scalar::{Env, Scalar},
     session::{RowBatch, RowShape},
@@ -318,24 +322,7 @@ fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &Work<'_
 async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = work.reader.txn(target.table.storage_id);
-    let mut changes = Vec::new();
-    for (key, row) in chosen(plan, work, txn).await? {
-        let old = if plan.assignments.is_some() { target.kept(&row) } else { Vec::new() };
-        let row = match &plan.assignments {
-            None => row,
-            Some(assignments) => {
-                let env = work.env(&row);
-                let values: Vec<Datum> =
-                    assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
-                let mut new = row;
-                for ((at, _), value) in assignments.iter().zip(values) {
-                    new[*at] = value;
-                }
-                new
-            }
-        };
-        changes.push(Change { old_key: key, old, row });
-    }
+    let changes = changes_of(plan, work, chosen(plan, work, txn).await?)?;
     if plan.assignments.is_some() {
         target.update(txn, &changes, work.certainty(target.table.storage_id), work.plant).await?;
         work.reader.wrote(Counter::Updated, &target.table, changes.len());
@@ -349,6 +336,31 @@ async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     give_back(plan.returning.as_ref(), &rows, work)
 }
 
+/// What the statement makes of these rows.
+fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+    let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
+        let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
+        let (old, env) = (plan.target.kept(&row), work.env(&row));
+        let values: Vec<Datum> = assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
+        for ((at, _), value) in assignments.iter().zip(values) {
+            row[*at] = value;
+        }
+        Ok(Change { old_key, old, row })
+    };
+    rows.into_iter().map(change).collect()
+}
+
+/// The mode in which a statement locks the rows under `keys`. An UPDATE that assigns a key reads them first, to see whether
+/// the value changes.
+async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
+    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return Ok(RowLockMode::KeyWrite) };
+    if !assignments.iter().any(|(at, _)| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at)) {
+        return Ok(RowLockMode::NoKeyUpdate);
+    }
+    let seen = Box::pin(seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
+    Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
+}
+
 /// The rows that are to be changed, locked where that is wanted.
 async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
@@ -358,10 +370,7 @@ async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    let mode = match &plan.assignments {
-        None => RowLockMode::Update,
-        Some(assignments) => plan.target.update_lock(assignments.iter().map(|(at, _)| *at)),
-    };
+    let mode = lock_mode(plan, work, txn, &keys).await?;
     let lock = |keys: Vec<Bytes>| async move {
         let rows = locking.lock(txn, &keys, mode, false).await?;
         Ok(keys.into_iter().zip(rows).collect())
@@ -401,7 +410,7 @@ async fn locked_rows<L>(
     work: &Work<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
-    lock: impl FnOnce(Vec<Bytes>) -> L,
+    lock: impl Fn(Vec<Bytes>) -> L,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>>
 where
     L: Future<Output = SqlResult<Vec<(Bytes, LockedRow)>>>,
@@ -416,13 +425,26 @@ where
     }
     let place = txn.lock_place();
     let (mut rows, mut unwanted) = (Vec::with_capacity(keys.len()), Vec::new());
-    for (key, locked) in lock(keys).await? {
-        let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
-        let row = target.codec.decode(&key, &value)?;
-        match passes(selection, &work.env(&row))? {
-            true => rows.push((key, row)),
-            false => unwanted.push(key),
+    let mut visited = Vec::new();
+    for round in 1.. {
+        let mut has_vanished = false;
+        for (key, locked) in lock(keys).await? {
+            has_vanished |= !locked.skipped && locked.value.is_none();
+            let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
+            let row = target.codec.decode(&key, &value)?;
+            visited.extend(selection.index.map(|_| key.clone()));
+            match passes(selection, &work.env(&row))? {
+                true => rows.push((key, row)),
+                false => unwanted.push(key),
+            }
         }
+        // A row that a unique index has led to may have another primary key now. The index says which.
+        let (true, Some(_), Access::Points(points)) = (has_vanished, selection.index, &selection.access) else { break };
+        if round == MAX_ROUNDS {
+            return Err(restless());
+        }
+        keys = Box::pin(row_keys(points, selection, target, &txn.at_fresh_snapshot(), &work.env(&[]))).await?;
+        keys.retain(|key| !visited.contains(key));
     }
     if !unwanted.is_empty() {
         txn.unlock_rows(&unwanted, place);

@@ -13,17 +13,14 @@ use arrow::{array::ArrayRef, record_batch::RecordBatch};
 use catalog::{
     Table,
     error::{SqlError, SqlResult, SqlState},
-    names,
     types::{ColumnType, FormatSettings},
 };
 use futures::StreamExt;
-use kv::OnLocked;
 use pg::{Value, WriteKind, tree};
 
 use super::{
     Budget, MAX_BYTES,
     host::Caller,
-    locks,
     plan::{RowChange, RowPlan},
     run::{self, Call, Run},
 };
@@ -118,14 +115,9 @@ async fn attempt(
     }
     let facts = Arc::new(run::facts(plan, work.settings, work.now_us, backend));
     let mut tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
-    let on_locked = match plan.locks {
-        true => locks::on_locked(&names::texts(&plan.sql, &plan.catalog))?,
-        false => OnLocked::Wait,
-    };
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let statistics = &statistics.of(tables).await?;
-    let context =
-        Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
+    let context = Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, clock, backend };
     if plan.locks {
         lock_inner(&mut tree, &context, work).await?;
     }
@@ -167,10 +159,8 @@ pub async fn explained(
     let facts = Arc::new(run::facts(plan, settings, now_us, backend));
     let tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
-    let on_locked = OnLocked::Wait;
     let statistics = &statistics.of(tables).await?;
-    let context =
-        Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, on_locked, clock, backend };
+    let context = Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, clock, backend };
     let Some(change) = &part.change else {
         return explain_columns(&binder::query(&context, &tree)?, client, None).await;
     };

@@ -182,8 +182,8 @@ async fn changes(
         {
             let Group { member, changes, .. } = group;
             let mode = match named.change.kind {
-                WriteKind::Update if !moves => member.target.update_lock(member.change.assigned.iter().copied()),
-                _ => RowLockMode::Update,
+                WriteKind::Update if !moves => member.target.update_lock(changes),
+                _ => RowLockMode::KeyWrite,
             };
             let keys: Vec<Bytes> = changes.iter().map(|change| change.old_key.clone()).collect();
             same &= write::lock((&member.target, work), &reader, &keys, mode).await?;

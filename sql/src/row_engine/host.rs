@@ -56,12 +56,14 @@ pub struct Within {
     pub scope: CallScope,
     /// One record for each statement around it.
     pub callers: Vec<Arc<FunctionAccess>>,
+    /// The catalog that the names of `sql` were last looked up in. `None` before the statement runs.
+    pub catalog: Option<Arc<CatalogSnapshot>>,
 }
 
 impl Within {
     /// The client's statement itself.
     pub fn client(sql: &Arc<str>) -> Self {
-        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default(), callers: Vec::new() }
+        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default(), callers: Vec::new(), catalog: None }
     }
 
     /// For a statement inside of this one.
@@ -94,6 +96,13 @@ pub enum Ask {
         within: Within,
         /// What it has done.
         reply: Reply<pg::Done>,
+    },
+    /// The table locks of a dynamic statement, before it is analysed.
+    LockTables {
+        /// The statement.
+        text: String,
+        /// Done.
+        reply: Reply<()>,
     },
     /// One of PostgreSQL's functions that wait for something.
     Call {
@@ -233,10 +242,12 @@ impl pg::Host for SessionHost {
         self.wait(|reply| Ask::Execute { statement, parameters, within, reply })
     }
     fn names_for(&self, text: &str) -> pg::Result<Option<Arc<pg::Names>>> {
+        self.wait(|reply| Ask::LockTables { text: text.to_owned(), reply })?;
         let (catalog, mut within) = (Arc::clone(&self.catalog.lock()), self.within.lock());
         let mut needed = names::needed_by(text, &catalog);
         needed.retain(|name| !within.sql.contains(name));
-        if needed.is_empty() {
+        let before = within.catalog.replace(Arc::clone(&catalog));
+        if needed.is_empty() && before.is_some_and(|before| before.version == catalog.version) {
             return Ok(None);
         }
         within.sql = format!("{}\n{}", within.sql, needed.join(" ")).into();

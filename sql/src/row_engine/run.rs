@@ -20,7 +20,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
-    names, store, system,
+    names, system,
     types::{Datum, FormatSettings, values},
 };
 use futures::future::Either;
@@ -192,6 +192,7 @@ impl<'s> Run<'s> {
         let functions = FunctionAccess::new(plan);
         if plan.calls {
             within.callers.push(Arc::clone(&functions));
+            within.catalog.get_or_insert_with(|| Arc::clone(&plan.catalog));
             within.scope = within.scope.of_statement(work.reader.as_statement());
         }
         let facts = facts(plan, work.settings, work.now_us, backend);
@@ -367,7 +368,10 @@ impl<'s> Run<'s> {
         let scans: Vec<&[pg::Scan]> = scans.filter(|_| !self.plan.calls).collect();
         values.extend(system::narrow::rows(&scans, &whole, &self.shared.parameters));
         for (oid, sequence) in &self.plan.sequences {
-            let value = store::sequence_value(txn, sequence).await?;
+            if !self.plan.parts.iter().any(|part| part.statement.relations().contains(oid)) {
+                continue;
+            }
+            let value = work.sequences.value(txn, sequence).await?;
             // PostgreSQL writes ahead how many values it may give; here nobody does.
             let row = vec![Value::Int8(value.last), Value::Int8(0), Value::Bool(value.called)];
             values.insert(*oid, vec![row]);

@@ -153,9 +153,13 @@ async fn merge(
         let merged = run.on_thread(move |part, run| part.statement.run_merge(run, &values)).await?;
         run.functions.check_visibility(merged.len())?;
         let kept = tables.found.get(&change.oid).map(Vec::as_slice).unwrap_or_default();
-        let old = merged.iter().filter_map(|merged| kept.get(merged.row.old?));
-        let keys: Vec<Bytes> = old.map(|found| found.key.clone()).collect();
-        let newest = lock((target, work), &reader, &keys, RowLockMode::Update).await?;
+        let mut newest = true;
+        for (kind, mode) in [(WriteKind::Delete, RowLockMode::KeyWrite), (WriteKind::Update, RowLockMode::NoKeyUpdate)]
+        {
+            let old = merged.iter().filter(|merged| merged.kind == kind).filter_map(|merged| kept.get(merged.row.old?));
+            let keys: Vec<Bytes> = old.map(|found| found.key.clone()).collect();
+            newest &= lock((target, work), &reader, &keys, mode).await?;
+        }
         if newest {
             break merged;
         }

@@ -7,7 +7,6 @@ use std::{sync::Arc, time::Duration};
 use catalog::{
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, SqlState},
-    store,
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 use proto::wire::SignalRequest;
@@ -136,7 +135,7 @@ impl Session {
             return Ok(Datum::Null);
         }
         let (reader, _) = self.reader().await?;
-        let value = store::sequence_value(reader.main(), sequence).await?;
+        let value = self.backend.sequences.value(reader.main(), sequence).await?;
         Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
     }
 

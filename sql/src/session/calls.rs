@@ -17,7 +17,7 @@ use super::{
     Session,
     command::SchemaStatement,
     own,
-    plan::{Linked, PlanKind},
+    plan::{Linked, PlanKind, StatementPlan, table_locks},
     portal::Running,
     transaction::State,
 };
@@ -42,16 +42,17 @@ impl Caller for Session {
             match ask {
                 Ask::Execute { statement, parameters, within, reply } => {
                     let before = self.schema_changes;
-                    let done = match RowPlan::over(*statement, &self.snapshot(), Arc::clone(&within.sql)) {
-                        Ok(plan) => self.run_called(plan, Called::Statement(parameters), within.clone()).await,
-                        Err(error) => Err(error),
-                    };
+                    let done = self.execute_called(*statement, parameters, &within).await;
                     self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
                 }
                 Ask::Utility { text, within, reply } => {
                     let before = self.schema_changes;
                     let done = self.run_utility(&text).await.map(|count| (Vec::new(), count));
                     self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
+                }
+                Ask::LockTables { text, reply } => {
+                    let entered = self.enter_named(&text).await;
+                    self.reply(reply, entered.map(drop));
                 }
                 Ask::Call { name, arguments, reply } => {
                     let value = self.call(&name, &arguments).await;
@@ -152,23 +153,57 @@ impl Session {
         Ok(pg::Done { names: names.transpose()?, ..pg::Done::default() })
     }
 
-    /// Enters the fence of each table that a statement's functions may write. Returns the catalog that was entered.
+    /// Enters the fence of each table that a statement and its functions name. Returns the catalog that was entered.
     pub(super) async fn enter_named(&mut self, sql: &str) -> SqlResult<Arc<CatalogSnapshot>> {
         loop {
             self.open(false)?;
             self.catalog.held().await?;
             let catalog = self.snapshot();
-            let tables: Vec<(u32, Mode)> =
-                names::tables(sql, &catalog).into_iter().flat_map(|id| catalog.reached_from(id)).collect();
-            match self.enter_fence(&tables, &catalog, false)? {
-                Entered::Yes => return Ok(catalog),
-                Entered::Blocked(table, mode) => {
-                    let ask = self.ask(sql);
-                    self.wait_for_table((table, mode), &ask).await?;
-                }
-                Entered::Stale => self.rebase(),
+            if self.try_enter(&names::table_locks(sql, &catalog), &catalog, sql).await? {
+                return Ok(catalog);
             }
         }
+    }
+
+    /// Takes weak table locks. `false` after a wait, or when `catalog` is out of date: the caller looks its tables up again.
+    async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
+        match self.enter_fence(tables, catalog, self.is_past())? {
+            Entered::Yes => return Ok(true),
+            Entered::Blocked(table, mode) => {
+                let ask = self.ask(sql);
+                Box::pin(self.wait_for_table((table, mode), &ask)).await?;
+            }
+            Entered::Stale => {}
+        }
+        self.rebase();
+        Ok(false)
+    }
+
+    /// Locks the tables of a function's statement, and runs it. 40001 when a table that was not locked at the statement's analysis
+    /// has changed since.
+    async fn execute_called(
+        &mut self,
+        statement: pg::Statement,
+        parameters: Vec<pg::Value>,
+        within: &Within,
+    ) -> SqlResult<(pg::Rows, u64)> {
+        let ids = statement.relations().into_iter().filter_map(pg::oids::id_of);
+        let unlocked =
+            Vec::from_iter(ids.filter(|id| self.transaction.fence.held(*id).is_empty() && !self.is_own(*id)));
+        let mut plan = RowPlan::over(statement, &self.snapshot(), Arc::clone(&within.sql))?;
+        let linked = |plan: &RowPlan| if plan.calls { Linked::Keys } else { Linked::of_plan(plan) };
+        while !self.try_enter(&table_locks(&plan, linked(&plan)), &plan.catalog, &within.sql).await? {
+            let main = plan.parts.pop().ok_or_else(|| SqlError::internal("a plan without a statement"))?;
+            plan = RowPlan::over(main.statement, &self.snapshot(), plan.sql)?;
+        }
+        let has_changed = |id: &u32| {
+            let analysed = within.catalog.as_ref().and_then(|catalog| catalog.by_id(*id));
+            analysed.is_some_and(|table| plan.catalog.by_id(*id).is_none_or(|now| now.version != table.version))
+        };
+        if unlocked.iter().any(has_changed) {
+            return Err(SqlError::serialization("A table was changed while a function ran."));
+        }
+        self.run_called(plan, Called::Statement(parameters), within.clone()).await
     }
 
     pub(super) async fn run_called(
@@ -186,6 +221,8 @@ impl Session {
             Some(shared) => (self.shared_reader(shared).await?, None),
             None => self.reader().await?,
         };
+        let tables = table_locks(&plan, Linked::No);
+        self.usable(&StatementPlan { tables, ..StatementPlan::plain(PlanKind::Empty) }, reader.main())?;
         let now_us = self.open(false)?.now_us;
         let settings = FormatSettings { now_us, ..self.settings.format.clone() };
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));

@@ -60,6 +60,10 @@ impl Session {
             portal.rows = Some(Box::new(CursorRows::new(cursor.scroll)));
             portal.binary = cursor.binary;
             portal.hold = if cursor.hold { Hold::Wanted } else { Hold::No };
+            portal.savepoints = self.transaction.savepoint_count();
+            // The table locks must be as old as the cursor, or ROLLBACK TO would give them up under it.
+            self.open(false)?;
+            self.come_in(&mut portal, false).await?;
             // Rows that it locks are read when they are fetched.
             if !portal.plan.locks_rows() {
                 let (reader, _) = self.reader().await?;
@@ -261,6 +265,27 @@ impl Session {
         self.portals.retain(|_, portal| portal.hold == Hold::Done);
     }
 
+    /// Before SAVEPOINT: reads the cursors to their end that ROLLBACK TO would disturb. It gives up row locks, and moves the
+    /// tables that this transaction has made.
+    pub(super) fn materialize_cursors(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            let catalog = self.snapshot();
+            let unpublished = self.open(false)?.pending.as_ref().map(|pending| pending.unpublished.clone());
+            let unpublished = unpublished.unwrap_or_default();
+            let is_affected = |(_, portal): &(&String, &Portal)| {
+                portal.rows.is_some() && (portal.plan.locks_rows() || portal.still_reads(&unpublished, &catalog))
+            };
+            for name in Vec::from_iter(self.portals.iter().filter(is_affected).map(|(name, _)| name.clone())) {
+                let Some(mut cursor) = self.portals.remove(&name) else { continue };
+                while cursor.rows.as_ref().is_some_and(|rows| rows.total().is_none()) {
+                    self.read_cursor(&mut cursor, None).await?;
+                }
+                self.portals.insert(name, cursor);
+            }
+            Ok(())
+        })
+    }
+
     /// The transaction is about to commit: reads what cursors WITH HOLD have not read, and ends the other portals. After an error it
     /// has been rolled back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
@@ -289,7 +314,7 @@ impl Session {
                         return Err(error);
                     }
                 }
-                cursor.hold = Hold::Done;
+                (cursor.hold, cursor.savepoints) = (Hold::Done, 0);
                 self.portals.insert(name, cursor);
             }
             Ok(())

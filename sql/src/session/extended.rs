@@ -130,7 +130,8 @@ impl Session {
             }
             check_count(self.portals.len(), "portals")?;
         }
-        self.portals.insert(portal.to_owned(), bound);
+        let savepoints = self.transaction.savepoint_count();
+        self.portals.insert(portal.to_owned(), Portal { savepoints, ..bound });
         Ok(())
     }
 
@@ -217,6 +218,7 @@ impl Session {
             return Err(no_portal(portal));
         };
         if matches!(taken.progress, Progress::New) {
+            taken.savepoints = self.transaction.savepoint_count();
             // A result in parts outlives the message: its transaction ends with Sync.
             let running = self.start(&mut taken, last && max_rows == 0).await?;
             taken.progress = Progress::Running(Box::new(running));

@@ -1,6 +1,7 @@
 //! Which way a statement goes: key plan, query, or a command of its own.
 
 use std::{
+    collections::BTreeMap,
     num::NonZeroUsize,
     sync::{Arc, atomic::AtomicBool},
 };
@@ -226,15 +227,12 @@ impl StatementPlan {
 
     fn rows(plan: RowPlan, catalog: &CatalogSnapshot) -> Self {
         let writes = plan.parts.iter().any(|part| part.statement.write().is_some());
-        let linked = Linked::of_plan(&plan);
         // What a function writes is known when it runs.
-        let (linked, mode) = if plan.calls { (Linked::Keys, Mode::RowExclusive) } else { (linked, Mode::AccessShare) };
-        let mut tables: Vec<(u32, Mode)> = plan.tables.iter().map(|(_, table)| (table.id, mode)).collect();
-        for change in plan.changes() {
-            tables.push((change.table.id, Mode::RowExclusive));
-            for (_, table) in &change.members {
-                tables.extend(linked.reached(table.id, Mode::RowExclusive, catalog));
-            }
+        let linked = if plan.calls { Linked::Keys } else { Linked::of_plan(&plan) };
+        let mut tables = table_locks(&plan, linked);
+        if plan.calls {
+            // The statements of functions are analysed with the names of this statement, so their tables must not change.
+            tables.extend(catalog::names::table_locks(&plan.sql, catalog));
         }
         StatementPlan {
             fields: plan.fields.clone().map(Into::into),
@@ -304,6 +302,27 @@ impl StatementPlan {
         matches!(&self.kind, PlanKind::Command(statement)
             if matches!(**statement, Statement::Commit { .. } | Statement::Rollback { .. }))
     }
+}
+
+/// The table locks of a statement itself, without those of its functions and triggers (manual, 13.3.1).
+pub(super) fn table_locks(plan: &RowPlan, linked: Linked) -> Vec<(u32, Mode)> {
+    let mut modes = BTreeMap::new();
+    for part in &plan.parts {
+        let read = part.statement.relations().into_iter().map(|oid| (oid, Mode::AccessShare));
+        for (oid, mode) in read.chain(part.statement.locked_tables().into_iter().map(|oid| (oid, Mode::RowShare))) {
+            for member in plan.families.get(&oid).into_iter().flatten().chain([&oid]) {
+                modes.entry(*member).and_modify(|known: &mut Mode| *known = mode.max(*known)).or_insert(mode);
+            }
+        }
+    }
+    let mut tables = Vec::from_iter(plan.tables.iter().filter_map(|(oid, table)| Some((table.id, *modes.get(oid)?))));
+    for change in plan.changes() {
+        tables.push((change.table.id, Mode::RowExclusive));
+        for (_, table) in &change.members {
+            tables.extend(linked.reached(table.id, Mode::RowExclusive, &plan.catalog));
+        }
+    }
+    tables
 }
 
 /// A statement of the simple protocol that is ready to run, with the values of its literals.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use catalog::{
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
@@ -62,6 +63,8 @@ pub(super) struct Portal {
     pub reader: Option<Box<Reader>>,
     /// When the statement started, if statements are counted.
     pub started: Option<kv::Instant>,
+    /// How many of the transaction's savepoints are older than the portal. ROLLBACK TO one of those closes it.
+    pub savepoints: usize,
 }
 
 /// WITH HOLD.
@@ -96,7 +99,18 @@ impl Portal {
             hold: Hold::No,
             reader: None,
             started: None,
+            savepoints: 0,
         }
+    }
+    /// Whether it has yet to read rows of a table with one of these storage ids.
+    pub(super) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
+        let is_reading = match &self.progress {
+            Progress::New => self.reader.is_some(),
+            Progress::Running(running) => !matches!(running.source, Source::Nothing),
+            Progress::Done(_) => false,
+        };
+        let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
+        is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
     /// The result's columns with the formats the client asked for.
     pub(super) fn fields(&self) -> Option<Arc<[Field]>> {

@@ -260,7 +260,7 @@ impl Session {
     }
 
     /// Enters the fence of the statement's tables; where another session has locked one, when it does not any more.
-    async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<()> {
+    pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<()> {
         while let Some(wanted) = self.enter(portal)? {
             let ask = self.ask(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;

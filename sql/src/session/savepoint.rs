@@ -43,6 +43,7 @@ impl Session {
     /// SAVEPOINT.
     pub(super) async fn savepoint(&mut self, name: String) -> SqlResult<Running> {
         self.in_block_for("SAVEPOINT")?;
+        self.materialize_cursors().await?;
         self.place_savepoint(name).await?;
         Ok(Running::done("SAVEPOINT"))
     }
@@ -81,6 +82,7 @@ impl Session {
         let open = self.open(false)?;
         let at = position(open, name)?;
         open.savepoints.truncate(at);
+        self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
         Ok(())
     }
 
@@ -88,8 +90,6 @@ impl Session {
     pub(super) async fn roll_back_to(&mut self, name: &str) -> SqlResult<Running> {
         self.in_block_for("ROLLBACK TO SAVEPOINT")?;
         self.return_to_savepoint(name).await?;
-        // Those that were opened since then would go on reading what is undone.
-        self.end_portals();
         Ok(Running::done("ROLLBACK"))
     }
 
@@ -108,6 +108,11 @@ impl Session {
             return Err(unknown(name));
         };
         open.savepoints.truncate(at + 1);
+        let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
+        self.portals.retain(|_, portal| {
+            portal.savepoints <= at
+                && !pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
+        });
         if let Some(txn) = &open.txn
             && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
         {

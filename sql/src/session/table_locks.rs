@@ -86,7 +86,7 @@ impl Session {
     }
 
     /// Only this transaction knows the table.
-    fn is_own(&self, table: u32) -> bool {
+    pub(super) fn is_own(&self, table: u32) -> bool {
         self.catalog.current().by_id(table).is_none()
     }
 

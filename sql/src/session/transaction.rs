@@ -140,6 +140,12 @@ impl Transaction {
             _ => None,
         }
     }
+    pub(super) fn savepoint_count(&self) -> usize {
+        match &self.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => open.savepoints.len(),
+            _ => 0,
+        }
+    }
     /// A statement may run at all.
     pub(super) fn check(&self) -> SqlResult<()> {
         match self.state {
@@ -210,7 +216,7 @@ impl Session {
             Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
             // What it waited for, to lock tables, is part of what it sees.
             Isolation::RepeatableRead | Isolation::Serializable if unread => {
-                open.txn.insert(begun.at_fresh_snapshot()).clone()
+                open.txn.insert(begun.with_late_snapshot().await?).clone()
             }
             Isolation::RepeatableRead | Isolation::Serializable => begun,
         })

@@ -28,8 +28,10 @@
 //! has a use already that the lock waits for does not wait for the lock. And who has its turn and waits for transactions of gateways tells
 //! the queue's store for which.
 //!
-//! Differences from PostgreSQL: who has a weak lock, and asks for a strong one while another session waits for that first one's end, is
-//! not let before it: one of the two is told 40P01. A LOCK TABLE that a lost lease may have undone is 40001.
+//! A request that has its turn and still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers its barriers and
+//! goes to the end of the queue.
+//!
+//! Difference from PostgreSQL: A LOCK TABLE that a lost lease may have undone is 40001.
 //!
 //! | file | |
 //! | --- | --- |

@@ -1,6 +1,10 @@
 //! Taking a strong lock, and giving it back.
 
-use std::{collections::BTreeSet, pin::pin, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use catalog::{
@@ -14,7 +18,7 @@ use futures::{
     FutureExt,
     future::{Either, join, join_all, join3, select},
 };
-use kv::{DetachedRows, Instant, RowLockMode, Txn};
+use kv::{DetachedRows, Instant, RowLockMode, Txn, deadlock::Deadlock};
 use proto::{
     Timestamp,
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
@@ -45,12 +49,26 @@ struct Round {
     in_the_way: Vec<Timestamp>,
 }
 
+/// How an attempt to take a lock has ended.
+enum Attempt {
+    Granted,
+    /// Not without waiting.
+    Unavailable,
+    Deadlock(Box<Deadlock>),
+}
+
+/// How often a request lets the same transaction go first before their deadlock counts as a real one. The older of the two
+/// yields once more, so that the younger one gets the error.
+const MAX_YIELDS: usize = 2;
+/// The time that a request leaves to others before it queues again.
+const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+
 impl TableLocks {
     /// Takes a lock in a strong mode for the transaction `txn`, whose session has `fence`; `false`: not without waiting.
     /// `entering` is a new transaction for the table's record. 40P01, 55P03 as for row locks.
     pub(crate) async fn take(
         self: &Arc<Self>,
-        (txn, entering): (&Txn, Txn),
+        (txn, mut entering): (&Txn, Txn),
         fence: &Fence,
         (table, mode): (u32, Mode),
         ask: &Ask,
@@ -66,8 +84,35 @@ impl TableLocks {
                     .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
             }
         }
+        let (until, place) = (ask.until(&*self.config.clock), txn.lock_place());
+        let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
+        loop {
+            let deadlock = match self.attempt((txn, entering), fence, (table, mode), (ask, until)).await? {
+                Attempt::Granted => return Ok(true),
+                Attempt::Unavailable => return Ok(false),
+                Attempt::Deadlock(deadlock) => deadlock,
+            };
+            let count = yields.entry(deadlock.victim).or_default();
+            *count += 1;
+            if deadlock.soft_wait().is_none() || *count > MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim) {
+                return Err(kv::Error::Deadlock(deadlock).into());
+            }
+            self.left().await;
+            txn.restore_locks(place).await;
+            self.config.clock.sleep(YIELD_PAUSE).await;
+            entering = self.config.client.begin().await?;
+        }
+    }
+
+    /// The three steps. Unless the lock is granted, the record is left again and the barriers are lowered.
+    async fn attempt(
+        self: &Arc<Self>,
+        (txn, entering): (&Txn, Txn),
+        fence: &Fence,
+        (table, mode): (u32, Mode),
+        (ask, until): (&Ask, Option<Instant>),
+    ) -> SqlResult<Attempt> {
         let lapses = self.catalog.lapses();
-        let until = ask.until(&*self.config.clock);
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
         let mut taking = Taking { locks: self, table, taken: false };
         let (queued, early) =
@@ -77,22 +122,24 @@ impl TableLocks {
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
-            Err(kv::Error::RowLocked { .. }) if !ask.wait => return Ok(false),
+            Err(kv::Error::RowLocked { .. }) if !ask.wait => return Ok(Attempt::Unavailable),
             Err(error) => return Err(error.into()),
         }
         let modes = self.modes(table).with(mode);
         let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
-        if !(self.enter((table, early), me, mode, (ask, until)).await?
-            && self.call_back(txn, (table, me), mode, (ask, until)).await?)
-        {
-            return Ok(false);
+        if !self.enter((table, early), me, mode, (ask, until)).await? {
+            return Ok(Attempt::Unavailable);
+        }
+        match self.call_back(txn, (table, me), mode, (ask, until)).await? {
+            Attempt::Granted => {}
+            other => return Ok(other),
         }
         fence.hold(table, mode);
         self.state.lock().held.push((table, mode));
         taking.taken = true;
         // A lease that runs out from here on dooms the fence.
         match self.catalog.lapses() == lapses && self.catalog.holds() {
-            true => Ok(true),
+            true => Ok(Attempt::Granted),
             false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
         }
     }
@@ -184,16 +231,20 @@ impl TableLocks {
         (table, me): (u32, Holder),
         mode: Mode,
         (ask, until): (&Ask, Option<Instant>),
-    ) -> SqlResult<bool> {
+    ) -> SqlResult<Attempt> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
         let (mut look, mut in_the_way) = (FIRST_LOOK, Vec::new());
         loop {
             let began = clock.now();
             let asked = self.ask_gateways((table, me, mode), look, &mut acknowledged);
-            let round = self.unless_ended(asked, (txn, table, &in_the_way), (ask, until)).await?;
+            let round = match self.unless_ended(asked, (txn, table, &in_the_way), (ask, until)).await {
+                Ok(round) => round?,
+                Err(kv::Error::Deadlock(deadlock)) => return Ok(Attempt::Deadlock(deadlock)),
+                Err(error) => return Err(error.into()),
+            };
             if round.done || !ask.wait {
-                return Ok(round.done);
+                return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
                 // A gateway is silent: it may be gone, which takes a while to be certain.
@@ -209,7 +260,7 @@ impl TableLocks {
         round: impl Future<Output = SqlResult<Round>>,
         (txn, table, in_the_way): (&Txn, u32, &[Timestamp]),
         (ask, until): (&Ask, Option<Instant>),
-    ) -> SqlResult<Round> {
+    ) -> Result<SqlResult<Round>, kv::Error> {
         let (clock, key) = (&self.config.clock, record::queue_key(table));
         let behind = async {
             match in_the_way.is_empty() {
@@ -225,9 +276,9 @@ impl TableLocks {
         };
         let (behind, late) = (pin!(behind), pin!(late));
         match select(pin!(round), select(behind, late)).await {
-            Either::Left((round, _)) => round,
-            Either::Right((Either::Left((error, _)), _)) => Err(error.into()),
-            Either::Right((Either::Right(_), _)) => Err(kv::Error::LockTimeout.into()),
+            Either::Left((round, _)) => Ok(round),
+            Either::Right((Either::Left((error, _)), _)) => Err(error),
+            Either::Right((Either::Right(_), _)) => Err(kv::Error::LockTimeout),
         }
     }
 

@@ -15,10 +15,10 @@ use catalog::{
 use kv::RowLockMode;
 use pg::WriteKind;
 
-use super::{Gone, Integrity, Pair, Statement, at, exactly, name_of, types_of};
+use super::{Gone, Integrity, Pair, Statement, at, children::Found, exactly, name_of, types_of};
 use crate::{
     counters::Counter,
-    dml::{Certainty, Target, target::Change},
+    dml::{Certainty, Isolation, Target, target::Change},
     keyplan::compile::default_scalar,
     scalar::Env,
 };
@@ -44,6 +44,13 @@ impl Integrity<'_> {
     ) -> SqlResult<Vec<Pair>> {
         let target = Target::new(Table::clone(child));
         let deleting = action == Action::Cascade && gone.iter().all(|gone| gone.new.is_none());
+        let mode = if deleting { RowLockMode::KeyWrite } else { RowLockMode::NoKeyUpdate };
+        let keys: Vec<Vec<Datum>> = gone.iter().map(|gone| gone.old.clone()).collect();
+        // An action that runs as a statement reads the transaction's snapshot. Locking the newest children gives 40001 for later ones.
+        let crosschecked = match self.links.locking.isolation {
+            Isolation::RepeatableRead => Some(self.locked_children(&target, key, &keys, mode).await?),
+            _ => None,
+        };
         let catalog = &self.links.catalog;
         // An update may move rows between partitions. The first partition has the whole table updated.
         let (child, key) = match catalog.declared_key(child, key) {
@@ -65,12 +72,25 @@ impl Integrity<'_> {
             statements.lock().extend(self.statements_of(child, key, action, gone)?);
             return Ok(Vec::new());
         }
-        let mode = if deleting { RowLockMode::Update } else { target.update_lock(key.columns.iter().copied()) };
-        let keys: Vec<Vec<Datum>> = gone.iter().map(|gone| gone.old.clone()).collect();
-        let found = self.locked_children(&target, key, &keys, mode).await?;
+        let found = match crosschecked {
+            Some(found) => found,
+            None => self.locked_children(&target, key, &keys, mode).await?,
+        };
+        self.change_children((&target, key), (action, deleting), gone, found).await
+    }
+
+    /// Deletes or updates locked children, where no trigger fires.
+    async fn change_children(
+        &self,
+        (target, key): (&Target, &ForeignKeyDescriptor),
+        (action, deleting): (Action, bool),
+        gone: &[Gone],
+        found: Vec<Found>,
+    ) -> SqlResult<Vec<Pair>> {
         if found.is_empty() {
             return Ok(Vec::new());
         }
+        let child = &target.table;
         let txn = self.reader.txn(child.storage_id);
         let certainty = match self.reader.is_unpublished(child.storage_id) {
             true => Certainty::Read,

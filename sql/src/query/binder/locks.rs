@@ -3,7 +3,10 @@
 
 use catalog::{Table, error::SqlResult};
 use kv::{OnLocked, RowLockMode};
-use pg::{Strength, tree::Query};
+use pg::{
+    Strength,
+    tree::{Query, WaitPolicy},
+};
 
 use super::{Binder, held::Held, refused};
 
@@ -43,11 +46,20 @@ pub fn mode(strength: Strength) -> RowLockMode {
     }
 }
 
+/// What a locking clause does at rows that others have locked.
+pub fn on_locked(wait: WaitPolicy) -> OnLocked {
+    match wait {
+        WaitPolicy::Block => OnLocked::Wait,
+        WaitPolicy::Skip => OnLocked::Skip,
+        WaitPolicy::Error => OnLocked::Refuse,
+    }
+}
+
 impl Binder<'_> {
     /// The keys of the rows that a query locks, and the tables they are of; the keys stand behind `visible` columns.
     pub(super) fn marked(&mut self, query: &Query, visible: usize) -> SqlResult<(Vec<Held>, Vec<LockedTable>)> {
         let (mut keys, mut tables) = (Vec::new(), Vec::new());
-        for (relation, strength) in pg::tree::marks(query) {
+        for (relation, strength, wait) in pg::tree::marks(query) {
             let oid = query.relations[relation].oid;
             let (_, table) = self
                 .context
@@ -64,7 +76,7 @@ impl Binder<'_> {
             tables.push(LockedTable {
                 table: Table::clone(table),
                 mode: mode(strength),
-                on_locked: self.context.on_locked,
+                on_locked: on_locked(wait),
                 key: (first..first + key.len()).collect(),
             });
             keys.extend(key);

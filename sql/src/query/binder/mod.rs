@@ -45,7 +45,7 @@ mod write;
 
 pub use arithmetic::Arithmetic;
 pub use function::{may_fail, rows_of, value_at};
-pub use locks::{LockedTable, RowLocks, mode};
+pub use locks::{LockedTable, RowLocks, mode, on_locked};
 pub use rows::RowsPlanner;
 pub use summand::Summand;
 pub use write::{New, in_order, write};
@@ -62,7 +62,6 @@ use datafusion::{
     logical_expr::{Expr as Df, LogicalPlan, LogicalPlanBuilder, SortExpr},
     physical_plan::ExecutionPlan,
 };
-use kv::OnLocked;
 use pg::{
     Facts, Statement, Value,
     tree::{Expr, Query},
@@ -97,8 +96,6 @@ pub struct Surroundings<'a> {
     pub member: Option<&'a Table>,
     /// For sequences.
     pub catalog: &'a Arc<CatalogSnapshot>,
-    /// What happens at rows that others have locked.
-    pub on_locked: OnLocked,
     /// What runs wait by.
     pub clock: &'a Arc<dyn kv::Clock>,
     /// The session.

@@ -1,0 +1,3 @@
+//! Corrections of rupg, one file each.
+
+pub(crate) mod wait_policy;

@@ -1,0 +1,218 @@
+//! NOWAIT and SKIP LOCKED, which rupg's analyser drops: its `RowMark` has a strength and no wait policy.
+//!
+//! After analysis each row mark is matched with its FROM item in the parse tree of the statement, or of the view that it is in.
+//! The policy is kept in the upper bits of the mark's strength, so that it follows the mark through all rewrites.
+
+use std::borrow::Cow;
+
+use rupg_analyze::{ExprKind, Query};
+use rupg_catalog::Catalog;
+use rupg_common::{Error, Result, SqlState};
+use rupg_plpgsql::Spi;
+use rupg_sql::nodes::{LockClauseStrength, LockWaitPolicy, Node, SelectStmt};
+
+use crate::{
+    parsed::{not_yet, parse},
+    walk::{each_node, each_query, visit},
+};
+
+/// The bits of a `LockClauseStrength` that rupg uses.
+const STRENGTH_BITS: i32 = 4;
+
+/// What a locking clause does at a row that another transaction has locked. Of several clauses for one table the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitPolicy {
+    /// Waits.
+    Block,
+    /// SKIP LOCKED.
+    Skip,
+    /// NOWAIT.
+    Error,
+}
+
+/// The strength and the wait policy of a row mark.
+pub(crate) fn split(mark: LockClauseStrength) -> (LockClauseStrength, WaitPolicy) {
+    (LockClauseStrength(mark.0 & ((1 << STRENGTH_BITS) - 1)), policy_of(LockWaitPolicy(mark.0 >> STRENGTH_BITS)))
+}
+
+fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
+    match parsed {
+        LockWaitPolicy::LockWaitSkip => WaitPolicy::Skip,
+        LockWaitPolicy::LockWaitError => WaitPolicy::Error,
+        _ => WaitPolicy::Block,
+    }
+}
+
+/// Gives the row marks of `query` the wait policies of `source`, which it was analysed from. 0A000 when two query blocks of the
+/// same shape lock one name with different policies.
+pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
+    if has_marks(&query) {
+        assign(&mut query, &from_items(source.clone()), None, catalog)?;
+    }
+    Ok(query)
+}
+
+/// The same for the query that PL/pgSQL is running.
+pub(crate) fn restore_in_plpgsql<'q>(query: &'q Query, spi: &dyn Spi) -> Result<Cow<'q, Query>> {
+    if !has_marks(query) {
+        return Ok(Cow::Borrowed(query));
+    }
+    restore(query.clone(), &running_statement(spi)?, &spi.catalog()).map(Cow::Owned)
+}
+
+/// The interpreter parses by itself and hands over only a plan. Its call stack quotes the statement, in the second line.
+fn running_statement(spi: &dyn Spi) -> Result<Node> {
+    const RAISE_STACK: &str = "DECLARE s pg_catalog.text; BEGIN GET DIAGNOSTICS s = PG_CONTEXT; RAISE '%', s; END";
+    let raised = rupg_plpgsql::inline(spi, RAISE_STACK).err().ok_or_else(|| Error::internal("RAISE did not fail"))?;
+    if raised.state() != SqlState::RAISE_EXCEPTION {
+        return Err(raised);
+    }
+    let quoted = raised.message().split_once('"').map_or("", |(_, rest)| rest);
+    let parsed = |text: &str| {
+        let statement = parse(text).ok().and_then(|statements| Some(statements.into_iter().next()?.node));
+        statement
+            .or_else(|| rupg_sql::parse_plpgsql_expr(text).ok())
+            .or_else(|| rupg_sql::parse_plpgsql_assign(text, 1).ok())
+    };
+    let mut ends = quoted.match_indices("\"\nPL/pgSQL function ");
+    ends.find_map(|(end, _)| parsed(&quoted[..end]))
+        .ok_or_else(|| not_yet("a locking clause in this place of a function"))
+}
+
+fn has_marks(query: &Query) -> bool {
+    let mut found = false;
+    visit(query, &mut |query| found |= !query.row_marks.is_empty());
+    found
+}
+
+/// A table or subquery in FROM of a parsed query block.
+struct FromItem {
+    /// Its alias, or else its name.
+    name: String,
+    /// `None`: no locking clause of its own block covers it.
+    policy: Option<WaitPolicy>,
+    shape: Shape,
+}
+
+/// Tells query blocks apart that have a name in common: whether each has LIMIT, ORDER BY, OFFSET and WHERE.
+type Shape = [bool; 4];
+
+fn from_items(source: Node) -> Vec<FromItem> {
+    let root = match source {
+        Node::ViewStmt(view) => view.query,
+        Node::CreateTableAsStmt(create) => create.query,
+        Node::PLAssignStmt(assignment) => assignment.val.map(Node::SelectStmt),
+        other => Some(other),
+    };
+    let mut items = Vec::new();
+    if let Some(mut root) = root {
+        each_node(&mut root, &mut |node| {
+            if let Node::SelectStmt(select) = node {
+                select.fromClause.iter().flatten().for_each(|item| add_items(item, select, &mut items));
+            }
+        });
+    }
+    items
+}
+
+fn add_items(item: &Node, select: &SelectStmt, items: &mut Vec<FromItem>) {
+    let (alias, name) = match item {
+        Node::JoinExpr(join) => {
+            return join.larg.iter().chain(&join.rarg).for_each(|side| add_items(side, select, items));
+        }
+        Node::RangeTableSample(sample) => {
+            return sample.relation.iter().for_each(|table| add_items(table, select, items));
+        }
+        Node::RangeVar(table) => (&table.alias, table.relname.as_deref()),
+        Node::RangeSubselect(subquery) => (&subquery.alias, None),
+        _ => return,
+    };
+    let name = alias.as_ref().and_then(|alias| alias.aliasname.as_deref()).or(name).unwrap_or("unnamed_subquery");
+    let is_item = |node: &Node| matches!(node, Node::RangeVar(locked) if locked.relname.as_deref() == Some(name));
+    let policies = select.lockingClause.iter().filter_map(|clause| {
+        let Some(Node::LockingClause(clause)) = clause else { return None };
+        (clause.lockedRels.is_empty() || clause.lockedRels.iter().flatten().any(is_item))
+            .then(|| policy_of(clause.waitPolicy))
+    });
+    let shape = [
+        select.limitCount.is_some(),
+        !select.sortClause.is_empty(),
+        select.limitOffset.is_some(),
+        select.whereClause.is_some(),
+    ];
+    items.push(FromItem { name: name.to_owned(), policy: policies.max(), shape });
+}
+
+fn items_of_view(relation: &rupg_catalog::Relation) -> Vec<FromItem> {
+    let statements = relation.view.iter().flat_map(|view| parse(&view.text).unwrap_or_default());
+    statements.flat_map(|statement| from_items(statement.node)).collect()
+}
+
+/// Sets the policies in a query and all that it consists of. `outer` is the policy of a clause above that covers the query.
+fn assign(query: &mut Query, items: &[FromItem], mut outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
+    let mut result = Ok(());
+    each_query(query, &mut |block| {
+        if result.is_ok() {
+            result = assign_block(block, items, outer.take(), catalog);
+        }
+    });
+    result
+}
+
+fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
+    let shape = [query.limit.is_some(), !query.sort.is_empty(), query.offset.is_some(), query.filter.is_some()];
+    for (at, relation) in query.relations.iter_mut().enumerate() {
+        let mut policy = None;
+        if let Some(mark) = query.row_marks.iter_mut().find(|mark| mark.relation == at) {
+            policy = find_policy(items, &relation.name, shape, outer)?.or(outer);
+            if policy.is_none() {
+                // A write to a view has the subqueries of that view's conditions as its own.
+                let of_views = Vec::from_iter(catalog.relations().flat_map(items_of_view));
+                policy = find_policy(&of_views, &relation.name, shape, None)?;
+            }
+            mark.strength.0 |=
+                (policy.ok_or_else(|| not_yet("a locking clause in this place"))? as i32) << STRENGTH_BITS;
+        }
+        if let Some(subquery) = relation.subquery.as_deref_mut().filter(|subquery| has_marks(subquery)) {
+            let of_view = catalog.relation(relation.oid).map(items_of_view);
+            assign(subquery, of_view.as_deref().unwrap_or(items), policy, catalog)?;
+        }
+    }
+    let mut result = Ok(());
+    for expr in query.exprs_mut() {
+        expr.each_mut(0, &mut |expr, depth| {
+            if let (ExprKind::SubLink(link), 0, true) = (&mut expr.kind, depth, result.is_ok()) {
+                result = assign(&mut link.query, items, None, catalog);
+            }
+            depth > 0
+        });
+    }
+    result
+}
+
+/// The policy of the locked FROM item with this name; `None` when there is no such item.
+fn find_policy(items: &[FromItem], name: &str, shape: Shape, outer: Option<WaitPolicy>) -> Result<Option<WaitPolicy>> {
+    for compared in 0..=shape.len() {
+        let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);
+        let mut policies = candidates.filter_map(|item| item.policy.max(outer));
+        match policies.next() {
+            None if compared == 0 => return Ok(None),
+            Some(first) if policies.all(|other| other == first) => return Ok(Some(first)),
+            _ => {}
+        }
+    }
+    Err(not_yet("a table name with different wait policies in two similar subqueries")
+        .with_hint("Give the table an alias in one of them."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This stops compiling when `RowMark` gets a field for the policy.
+    #[test]
+    fn a_row_mark_of_rupg_has_no_wait_policy() {
+        let mark = rupg_analyze::RowMark { relation: 0, strength: LockClauseStrength::LCS_FORUPDATE };
+        assert_eq!(split(mark.strength), (mark.strength, WaitPolicy::Block));
+    }
+}
