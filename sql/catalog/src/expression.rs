@@ -78,7 +78,7 @@ impl SpecialIndex {
         let keys = create.columns.iter().map(|key| {
             let (options, class) = (&key.column.options, key.operator_class.as_ref());
             let descending = options.sort == Some(OrderBySort::Desc);
-            let class = class.and_then(|name| RelationName::new(name).ok());
+            let class = class.and_then(|name| crate::name::relation_name(name).ok());
             KeyClauses { class, descending, nulls_first: options.nulls_first.unwrap_or(descending) }
         });
         let parameters =

@@ -7,6 +7,7 @@
 //!
 //! Both descriptors change when a constraint comes or goes, so that statements on either are planned anew.
 
+pub use pg::ddl::{Deferral, ReferentialAction as Action};
 use prost::Message;
 
 use crate::{
@@ -42,74 +43,6 @@ pub struct ForeignKeyDescriptor {
     pub deferral: Deferral,
     /// The rows that were there when it came keep it, too.
     pub validated: bool,
-}
-
-/// What becomes of rows whose parent goes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Action {
-    /// They must be gone, or have another parent, when the constraint is checked.
-    #[default]
-    NoAction,
-    /// There must be none.
-    Restrict,
-    /// They go or change with it.
-    Cascade,
-    /// Their columns become NULL.
-    SetNull,
-    /// Their columns become what DEFAULT says.
-    SetDefault,
-}
-
-const ACTIONS: [(Action, &str, &str); 5] = [
-    (Action::NoAction, "NO ACTION", "a"),
-    (Action::Restrict, "RESTRICT", "r"),
-    (Action::Cascade, "CASCADE", "c"),
-    (Action::SetNull, "SET NULL", "n"),
-    (Action::SetDefault, "SET DEFAULT", "d"),
-];
-
-impl Action {
-    fn number(self) -> usize {
-        ACTIONS.iter().position(|(action, _, _)| *action == self).unwrap_or_default()
-    }
-    /// As SQL says it.
-    pub fn words(self) -> &'static str {
-        ACTIONS[self.number()].1
-    }
-    /// As `pg_constraint` says it.
-    pub fn letter(self) -> &'static str {
-        ACTIONS[self.number()].2
-    }
-}
-
-/// When a constraint, of whatever kind, is checked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Deferral {
-    /// At the end of each statement, always.
-    #[default]
-    Never,
-    /// At the end of each statement, unless SET CONSTRAINTS says otherwise.
-    Immediate,
-    /// At COMMIT, unless SET CONSTRAINTS says otherwise.
-    Deferred,
-}
-
-impl Deferral {
-    /// What follows in a constraint's definition.
-    pub fn words(self) -> &'static str {
-        match self {
-            Deferral::Never => "",
-            Deferral::Immediate => " DEFERRABLE",
-            Deferral::Deferred => " DEFERRABLE INITIALLY DEFERRED",
-        }
-    }
-    pub(super) fn number(self) -> u32 {
-        DEFERRALS.iter().position(|known| *known == self).unwrap_or_default() as u32
-    }
-    /// The reverse; `None` for what no build writes.
-    pub(super) fn numbered(number: u32) -> Option<Self> {
-        DEFERRALS.get(number as usize).copied()
-    }
 }
 
 impl ForeignKeyDescriptor {
@@ -204,8 +137,6 @@ pub(super) struct ForeignKeyRecord {
     set_on_delete: Vec<u32>,
 }
 
-const DEFERRALS: [Deferral; 3] = [Deferral::Never, Deferral::Immediate, Deferral::Deferred];
-
 impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
     fn from(key: &ForeignKeyDescriptor) -> Self {
         let numbers = |positions: &[usize]| positions.iter().map(|at| *at as u32).collect();
@@ -217,8 +148,8 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
             referenced: numbers(&key.referenced),
             index: key.index,
             match_full: key.match_full,
-            on_update: key.on_update.number() as u32,
-            on_delete: key.on_delete.number() as u32,
+            on_update: key.on_update as u32,
+            on_delete: key.on_delete as u32,
             deferral: key.deferral.number(),
             validated: key.validated,
             set_on_delete: numbers(&key.set_on_delete),
@@ -234,7 +165,7 @@ impl ForeignKeyRecord {
         if self.columns.is_empty() || self.columns.len() != self.referenced.len() || unknown {
             return Err(corrupt());
         }
-        let action = |number: u32| ACTIONS.get(number as usize).map(|(action, _, _)| *action).ok_or_else(corrupt);
+        let action = |number: u32| Action::ALL.get(number as usize).copied().ok_or_else(corrupt);
         Ok(ForeignKeyDescriptor {
             id: self.id,
             name: self.name,

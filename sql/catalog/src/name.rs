@@ -17,35 +17,13 @@ pub fn folded(ident: &Ident) -> String {
     name
 }
 
-pub use pg::quoted;
+pub use pg::{ddl::RelationName, quoted};
 
-/// A relation's name with the schema that was said.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RelationName {
-    /// As said.
-    pub schema: Option<String>,
-    /// The name.
-    pub name: String,
-}
-
-impl RelationName {
-    /// From the parser's; a database in front must be ours, three parts at most.
-    pub fn new(name: &ObjectName) -> SqlResult<Self> {
-        let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
-        match <[String; 1]>::try_from(parts) {
-            Ok([name]) => Ok(RelationName { schema: None, name }),
-            Err(mut parts) if parts.len() == 2 || parts.len() == 3 => {
-                let name = parts.pop().unwrap_or_default();
-                Ok(RelationName { schema: parts.pop(), name })
-            }
-            Err(_) => Err(SqlError::syntax(format!("improper qualified name (too many dotted names): {name}"))),
-        }
+/// The name of a relation. 42601 for more than three parts.
+pub fn relation_name(name: &ObjectName) -> SqlResult<RelationName> {
+    if name.0.len() > 3 {
+        return Err(SqlError::syntax(format!("improper qualified name (too many dotted names): {name}")));
     }
-    /// As people write it.
-    pub fn shown(&self) -> String {
-        match &self.schema {
-            Some(schema) => format!("{schema}.{}", self.name),
-            None => self.name.clone(),
-        }
-    }
+    let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(folded);
+    Ok(RelationName { name: parts.next().unwrap_or_default(), schema: parts.next() })
 }

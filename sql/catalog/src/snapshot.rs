@@ -222,6 +222,10 @@ impl CatalogSnapshot {
             Some(other) => Err(missing(other)),
         }
     }
+    /// [`Self::resolve`] for the name in a statement.
+    pub fn relation(&self, name: &RelationName) -> SqlResult<&Table> {
+        self.resolve(name.schema.as_deref(), &name.name)
+    }
     /// A table by name, looked for in the search path when no schema is said; 42P01 when there is none.
     pub fn resolve(&self, schema: Option<&str>, name: &str) -> SqlResult<&Table> {
         let found = match schema {

@@ -11,8 +11,7 @@ use rupg_sql::{
 };
 
 use crate::{
-    alter_table::TableName,
-    parsed::{not_yet, parse},
+    parsed::{Parsed, TableName, not_yet, parse},
     policy::{PolicyStatement, table_name, words},
     role::{RoleName, role_name, role_names},
 };
@@ -191,9 +190,9 @@ fn object_name(node: &Node, statement: &str) -> ObjectName {
 }
 
 impl AccessStatement {
-    /// Reads one statement; `None` for another statement and for a text outside of PostgreSQL's grammar. 0A000 for classes that FlareDB lacks.
-    pub fn parse(text: &str) -> Result<Option<Self>> {
-        let Some(parsed) = parse(text).ok().and_then(|mut all| all.pop()) else { return Ok(None) };
+    /// Reads one statement; `None` for another statement. 0A000 for classes that FlareDB lacks.
+    pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
+        let text = parsed.text();
         let change = match &parsed.node {
             Node::GrantStmt(grant) => {
                 let objects = match grant.targtype == GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA {
@@ -222,7 +221,7 @@ impl AccessStatement {
                     elements: schema_elements(parsed.text())?,
                 }));
             }
-            _ => PolicyStatement::of(&parsed).map(AccessChange::Policy),
+            _ => PolicyStatement::of(parsed).map(AccessChange::Policy),
         };
         Ok(change.map(AccessStatement::Change))
     }

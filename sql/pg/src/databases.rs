@@ -1,15 +1,11 @@
 //! Statements about databases: CREATE, ALTER, DROP, COMMENT ON.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::{
-    Lexer,
-    nodes::{Node, ObjectType, Str},
-    token,
-};
+use rupg_sql::nodes::{Node, ObjectType, Str};
 
 use crate::{
     copy::{Said, option},
-    parsed::{not_yet, parse},
+    parsed::{Parsed, not_yet},
 };
 
 /// One of them.
@@ -73,20 +69,8 @@ fn word(node: &Option<Node>) -> String {
 }
 
 impl DatabaseStatement {
-    /// Whether a text may be one of them.
-    pub fn is_begun_by(text: &str) -> bool {
-        let mut lexer = Lexer::new(text);
-        let mut next = || lexer.next_token().map_or(0, |token| token.kind);
-        match next() {
-            token::CREATE | token::ALTER | token::DROP => next() == token::DATABASE,
-            token::COMMENT => next() == token::ON && next() == token::DATABASE,
-            _ => false,
-        }
-    }
-
-    /// Of a text that is one statement; `None` when it is another one. 42601 with the position in bytes, 0A000 for what has to wait.
-    pub fn parse(sql: &str) -> Result<Option<Self>> {
-        let Some(statement) = parse(sql)?.pop() else { return Ok(None) };
+    /// `None` for another statement. 42601 with the position in bytes, 0A000 for what has to wait.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         Ok(Some(match &statement.node {
             Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
             Node::DropdbStmt(drop) => {
@@ -172,7 +156,8 @@ mod tests {
 
     #[test]
     fn statements_are_read() {
-        let read = |text: &str| DatabaseStatement::is_begun_by(text).then(|| DatabaseStatement::parse(text).unwrap());
+        let of = |text: &str| DatabaseStatement::of(&crate::parse(text).unwrap()[0]);
+        let read = |text: &str| of(text).unwrap();
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
         let said = |text: &str| Some(text.to_owned());
         let (template, encoding, collation) = (said("template0"), said("UTF8"), said("C"));
@@ -185,12 +170,12 @@ mod tests {
             collation,
             is_template: false,
         };
-        assert_eq!(read(create).flatten(), Some(expected));
+        assert_eq!(read(create), Some(expected));
         let drop = DatabaseStatement::Drop { name: "d".into(), if_exists: true, force: true };
-        assert_eq!(read("drop database if exists d with (force)").flatten(), Some(drop));
+        assert_eq!(read("drop database if exists d with (force)"), Some(drop));
         let rename = DatabaseStatement::Rename { name: "a".into(), to: "b".into() };
-        assert_eq!(read("alter database a rename to b").flatten(), Some(rename));
+        assert_eq!(read("alter database a rename to b"), Some(rename));
         assert_eq!(read("drop table d"), None);
-        assert!(DatabaseStatement::parse("create database d nonsense 1").is_err());
+        assert!(of("create database d nonsense 1").is_err());
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     Facts, Names, Shown, TableName,
     here::Here,
     oids,
-    parsed::{name_of, not_yet, parse, quoted},
+    parsed::{Parsed, name_of, not_yet, parse, quoted},
 };
 
 /// What ALTER DOMAIN does.
@@ -54,9 +54,8 @@ fn behind(text: &str, kind: u16) -> Result<String> {
 }
 
 impl AlterDomain {
-    /// Reads a text of one statement. `None` for another statement and for a syntax error. 0A000 for NOT VALID.
-    pub fn parse(text: &str) -> Result<Option<Self>> {
-        let Some(statement) = parse(text).ok().and_then(|mut all| all.pop()) else { return Ok(None) };
+    /// `None` for another statement. 0A000 for NOT VALID.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DOMCONSTRAINT => {

@@ -22,7 +22,12 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
 /// The type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
 pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
     let names = types::names(facts.database_id).unwrap_or_else(|| Arc::new(Names::new()));
-    let (oid, type_mod) = rupg_analyze::parse_type(text, &Here::naming(facts, &names))??;
+    named_among(text, &names, facts)
+}
+
+/// The same among the built-in types and those of `names`.
+pub fn named_among(text: &str, names: &Names, facts: &Facts) -> Result<(u32, i32)> {
+    let (oid, type_mod) = rupg_analyze::parse_type(text, &Here::naming(facts, names))??;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }

@@ -22,6 +22,7 @@
 //!   own  sizes  caseless  system  once  scans  lookups      what FlareDB answers otherwise than they do
 //!   leading  postponed  locators                            which rows a query needs, and when it computes its columns
 //!   host  call_scope  statement  tree  names  types  facts  data
+//!   ddl                                                     DDL as typed statements
 //!   extensions                                              what CREATE EXTENSION adds
 //!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
 //! ```
@@ -33,7 +34,6 @@
 //! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
 
 pub mod access;
-pub mod alter_table;
 mod analysis;
 pub mod authority;
 mod builtin;
@@ -47,6 +47,7 @@ pub mod copy;
 pub mod cursor;
 pub mod databases;
 pub mod datetime;
+pub mod ddl;
 pub mod definitions;
 pub mod dependencies;
 mod display;
@@ -66,13 +67,11 @@ mod json_subscripts;
 pub mod keys;
 pub mod languages;
 mod leading;
-pub mod like;
 mod lists;
 pub mod locators;
 pub mod locks;
 mod lookups;
 pub mod maintenance;
-pub mod materialized;
 pub mod names;
 pub mod objects;
 pub mod oids;
@@ -113,7 +112,6 @@ mod unread;
 mod views;
 mod walk;
 
-pub use alter_table::{AlterTable, TableAction, TableChange, TableName};
 pub use builtin::{Builtin, CastContext};
 pub use call_scope::CallScope;
 pub use computation::Computation;
@@ -127,11 +125,10 @@ pub use facts::{Facts, User};
 pub use host::{Done, Host, NoHost, Run};
 pub use inner::{Explain, Inner, Prepare};
 pub use leading::{Leading, SortColumn};
-pub use like::{CreateLike, Like};
 pub use locks::Marked;
 pub use names::{Names, NewColumn, Unique};
 pub use objects::{Defined, Object, ObjectKind};
-pub use parsed::{Kind, Parsed, WriteKind, column_name, first_parameter, parse, quoted};
+pub use parsed::{Kind, Parsed, TableName, WriteKind, column_name, first_parameter, parse, quoted};
 pub use role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, without_passwords};
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};

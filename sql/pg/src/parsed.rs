@@ -9,6 +9,9 @@ use crate::lists;
 
 pub use rupg_analyze::WriteKind;
 
+/// A relation's schema, if the statement names one, and its name.
+pub type TableName = (Option<String>, String);
+
 /// One statement of a text.
 #[derive(Clone, Debug)]
 pub struct Parsed {
@@ -57,6 +60,17 @@ impl Parsed {
     /// The statement's own text.
     pub fn text(&self) -> &str {
         self.text[self.range.clone()].trim()
+    }
+
+    /// The text that the tree's locations refer to, and the bytes of this statement in that text.
+    pub(crate) fn source(&self) -> (&str, Range<usize>) {
+        (&self.text, self.range.clone())
+    }
+
+    /// The clause of SELECT INTO. In a set operation the first SELECT has it.
+    pub(crate) fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
+        let Node::SelectStmt(select) = &self.node else { return None };
+        std::iter::successors(Some(&**select), |select| select.larg.as_deref()).last()?.intoClause.as_deref()
     }
 
     /// INSERT, UPDATE, DELETE or MERGE.
@@ -111,7 +125,7 @@ impl Parsed {
     /// What it does.
     pub fn kind(&self) -> Kind {
         match &self.node {
-            Node::SelectStmt(select) if select.intoClause.is_some() => Kind::Definition,
+            _ if self.select_into().is_some() => Kind::Definition,
             Node::DoStmt(_) => Kind::Code,
             Node::SelectStmt(_)
             | Node::CallStmt(_)

@@ -7,8 +7,7 @@ use rupg_sql::{
 };
 
 use crate::{
-    alter_table::TableName,
-    parsed::Parsed,
+    parsed::{Parsed, TableName},
     role::{RoleName, role_names},
 };
 

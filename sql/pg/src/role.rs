@@ -9,7 +9,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::{parsed::parse, settings::Assignment};
+use crate::{parsed::Parsed, settings::Assignment};
 
 /// What PASSWORD says.
 #[derive(Clone, PartialEq, Eq)]
@@ -142,20 +142,8 @@ pub enum RoleStatement {
 }
 
 impl RoleStatement {
-    /// Whether a text begins as one does. `CREATE USER MAPPING` does so, too.
-    pub fn is_begun_by(text: &str) -> bool {
-        let mut lexer = Lexer::new(text);
-        let mut next = || lexer.next_token().map_or(0, |token| token.kind);
-        match (next(), next()) {
-            (token::GRANT | token::REVOKE, _) | (token::ALTER, token::DATABASE | token::SYSTEM_P) => true,
-            (token::COMMENT, token::ON) => next() == token::ROLE,
-            (first, second) => matches!(first, token::CREATE | token::ALTER | token::DROP) && is_role(second),
-        }
-    }
-
-    /// Of a text that is one statement; `None` when it is another one. 42601 with the position in bytes.
-    pub fn parse(text: &str) -> Result<Option<Self>> {
-        let Some(statement) = parse(text)?.pop() else { return Ok(None) };
+    /// `None` for another statement. 42601 with the position in bytes.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &statement.node {
             Node::CreateRoleStmt(create) => {
@@ -334,7 +322,7 @@ mod tests {
 
     #[test]
     fn statements_are_read() {
-        let parsed = |text: &str| RoleStatement::parse(text).unwrap();
+        let parsed = |text: &str| RoleStatement::of(&crate::parse(text).unwrap()[0]).unwrap();
         let create = parsed("CREATE USER ann SUPERUSER PASSWORD 'pencil' CONNECTION LIMIT 3 VALID UNTIL '2030-01-01'");
         let options = RoleOptions {
             superuser: Some(true),
@@ -359,7 +347,8 @@ mod tests {
         let drop = RoleStatement::Drop { roles: vec!["a".into(), "b".into()], if_exists: true };
         assert_eq!(parsed("DROP USER IF EXISTS a, b"), Some(drop));
         assert_eq!(parsed("CREATE USER MAPPING FOR a SERVER s"), None);
-        let state = |text: &str| RoleStatement::parse(text).unwrap_err().state().as_str().to_owned();
+        let state =
+            |text: &str| RoleStatement::of(&crate::parse(text).unwrap()[0]).unwrap_err().state().as_str().to_owned();
         assert_eq!(state("CREATE ROLE a LOGIN NOLOGIN"), "42601");
         assert_eq!(state("GRANT a TO b WITH INHERIT FALSE"), "0A000");
         assert_eq!(state("ALTER ROLE a SET work_mem FROM CURRENT"), "0A000");

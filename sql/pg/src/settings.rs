@@ -1,9 +1,9 @@
 //! SET and RESET where sqlparser does not read them: in definitions of roles, databases and functions, and for the session's roles.
 
 use rupg_common::Result;
-use rupg_sql::nodes::{Node, VariableSetKind, VariableSetStmt};
+use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
 
-use crate::parsed::{not_yet, parse, quoted};
+use crate::parsed::{Parsed, not_yet, parse, quoted};
 
 /// A new value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,5 +67,57 @@ impl SetRole {
         let setting = name.filter(|name| name == "role" || name == "session_authorization")?;
         let tag = if set.kind == VariableSetKind::VAR_RESET { "RESET" } else { "SET" };
         Some(SetRole { setting, role: value, local: set.is_local, tag })
+    }
+}
+
+/// The transactions that a list of modes applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModeScope {
+    /// BEGIN or START TRANSACTION.
+    Begin,
+    /// SET TRANSACTION.
+    Transaction,
+    /// SET SESSION CHARACTERISTICS AS TRANSACTION.
+    Session,
+}
+
+/// A statement with transaction modes.
+///
+/// DEFERRABLE has no field. It waits for a safe snapshot, and a read-only serializable transaction of FlareDB always has one.
+#[derive(Clone, Debug)]
+pub struct TransactionModes {
+    /// The statement.
+    pub scope: ModeScope,
+    /// ISOLATION LEVEL, in lower case.
+    pub isolation: Option<String>,
+    /// READ ONLY, or READ WRITE with `false`.
+    pub read_only: Option<bool>,
+}
+
+impl TransactionModes {
+    /// `None` for another statement.
+    pub fn of(parsed: &Parsed) -> Option<Self> {
+        let begins = [TransactionStmtKind::TRANS_STMT_BEGIN, TransactionStmtKind::TRANS_STMT_START];
+        let (scope, list) = match &parsed.node {
+            Node::TransactionStmt(begin) if begins.contains(&begin.kind) => (ModeScope::Begin, &begin.options),
+            Node::VariableSetStmt(set) if set.kind == VariableSetKind::VAR_SET_MULTI => match set.name.as_deref()? {
+                "TRANSACTION" => (ModeScope::Transaction, &set.args),
+                "SESSION CHARACTERISTICS" => (ModeScope::Session, &set.args),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let mut modes = TransactionModes { scope, isolation: None, read_only: None };
+        for node in list.iter().flatten() {
+            let Node::DefElem(mode) = node else { return None };
+            let Some(Node::A_Const(value)) = &mode.arg else { return None };
+            match (mode.defname.as_deref()?, value.val.as_ref()?) {
+                ("transaction_isolation", Node::String(level)) => modes.isolation = Some(level.to_string()),
+                ("transaction_read_only", Node::Integer(flag)) => modes.read_only = Some(*flag != 0),
+                ("transaction_deferrable", _) => {}
+                _ => return None,
+            }
+        }
+        Some(modes)
     }
 }

@@ -1,24 +1,21 @@
-//! The actions of ALTER TABLE that the crate `pg` reads ([`pg::TableChange`]). None of them rewrites rows.
+//! The subcommands of ALTER TABLE about identity, generation, deferral and triggers. None of them rewrites rows.
 
 use std::sync::Arc;
 
 use catalog::{
-    Identity, Object, Table,
+    Identity, Object, Sequence, Table,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     name::quoted,
 };
 use pg::{
-    ObjectKind, TableAction, TableChange, TableName,
-    alter_table::{ColumnChange, Switched},
+    ObjectKind,
+    ddl::{SequenceOptions, TriggerSelection},
 };
 
-use super::{
-    Pending, alter,
-    family::{self, Place},
-    foreign_key, hint, sequence,
-};
+use super::{Pending, foreign_key, sequence};
+use crate::gateway::Gateway;
 
 /// IF EXISTS makes a notice of an error.
 fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
@@ -28,95 +25,54 @@ fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
     }
 }
 
-/// Runs an action in `pending`. Returns its notice.
-pub async fn run(place: Place<'_>, pending: &mut Pending, action: &TableAction) -> SqlResult<Option<SqlError>> {
-    let catalog = Arc::clone(&pending.catalog);
-    let find = |(schema, name): &TableName| catalog.resolve(schema.as_deref(), name);
-    let of_index = catalog.table_of_index(action.table.0.as_deref(), &action.table.1);
-    let table = match (find(&action.table), of_index) {
-        (Ok(table), _) => table,
-        (_, Some(table))
-            if matches!(
-                action.change,
-                TableChange::AttachIndex(_) | TableChange::RenameIndex(_) | TableChange::Hint(_)
-            ) =>
-        {
-            table
-        }
-        _ if let (Ok(found), TableChange::Move(schema)) =
-            (catalog.resolve_sequence(action.table.0.as_deref(), &action.table.1), &action.change) =>
-        {
-            return sequence::move_to(pending, found, schema).map(|()| None);
-        }
-        _ if catalog.securable_relation(&action.table).is_ok() => {
-            return Err(SqlError::unsupported("this action of ALTER TABLE on a view, a sequence or an index"));
-        }
-        (Err(error), _) => return skipped(error, action.if_exists),
-    };
-    match &action.change {
-        TableChange::Attach(other, bound) => family::attach(place, pending, (table, find(other)?), bound).await?,
-        TableChange::AttachIndex(other) => family::attach_index(pending, &action.table, other)?,
-        TableChange::Detach(other) => family::detach(place, pending, table, find(other)?).await?,
-        TableChange::Inherit(other) => family::inherit(place, pending, table, find(other)?).await?,
-        TableChange::Disinherit(other) => family::disinherit(pending, table, find(other)?)?,
-        TableChange::Move(schema) => alter::move_table(pending, table, schema)?,
-        TableChange::RenameIndex(to) => alter::rename_relation(pending, table, &action.table.1, to)?,
-        TableChange::Hint(said) => {
-            let mut new = foreign_key::next(table);
-            hint::alter(&mut new, &action.table.1, said)?;
-            pending.put(Arc::new(new));
-        }
-        TableChange::Column(name, ColumnChange::DropExpression(if_exists)) => {
-            return drop_expression(pending, table, name, (*if_exists, action.only));
-        }
-        TableChange::Column(name, change) => return change_identity(place, pending, (table, name), change).await,
-        TableChange::Deferral { constraint, deferrable, deferred } => {
-            let deferral = if *deferred {
-                Deferral::Deferred
-            } else if *deferrable {
-                Deferral::Immediate
-            } else {
-                Deferral::Never
-            };
-            set_deferral(pending, table, constraint, deferral)?;
-        }
-        TableChange::Switch(which, verb) => switch_triggers(pending, table, (which, verb), action.only)?,
-    }
-    Ok(None)
-}
-
 /// 55000.
 fn is_not(table: &Table, column: &str, what: &str) -> SqlError {
     let message = format!("column \"{column}\" of relation \"{}\" is not {what}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-async fn change_identity(
-    place: Place<'_>,
+fn identity_sequence(pending: &Pending, table: &Table, at: usize) -> SqlResult<Sequence> {
+    let column = &table.columns[at];
+    let sequence = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id));
+    sequence.cloned().ok_or_else(|| is_not(table, &column.name, "an identity column"))
+}
+
+/// SET GENERATED, RESTART and SET of a sequence option, for the column at a position.
+pub(super) async fn set_identity(
+    gateway: &Gateway,
     pending: &mut Pending,
-    (table, name): (&Table, &str),
-    change: &ColumnChange,
-) -> SqlResult<Option<SqlError>> {
+    (table, at): (&Table, usize),
+    options: &SequenceOptions,
+) -> SqlResult<()> {
+    let drawn = identity_sequence(pending, table, at)?;
+    sequence::set_options(gateway, pending, &drawn, options).await?;
     let mut new = foreign_key::next(table);
-    let column = &mut new.columns[table.place_of(name)?];
-    let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() else {
-        return skipped(is_not(table, name, "an identity column"), *change == ColumnChange::DropIdentity(true));
-    };
-    if let ColumnChange::SetIdentity { always, options } = change {
-        column.identity =
-            always.map(|always| if always { Identity::Always } else { Identity::ByDefault }).or(column.identity);
-        if !options.is_empty() {
-            sequence::set_options(place.gateway, pending, &drawn, options).await?;
-        }
-    } else {
-        (column.identity, column.sequence) = (None, None);
-        pending.drop_sequence(&drawn);
+    if let Some(always) = options.always {
+        new.columns[at].identity = Some(if always { Identity::Always } else { Identity::ByDefault });
     }
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// DROP IDENTITY of the column at a position. Returns the notice of IF EXISTS.
+pub(super) fn drop_identity(
+    pending: &mut Pending,
+    table: &Table,
+    at: usize,
+    if_exists: bool,
+) -> SqlResult<Option<SqlError>> {
+    match identity_sequence(pending, table, at) {
+        Ok(drawn) => pending.drop_sequence(&drawn),
+        Err(error) => return skipped(error, if_exists),
+    }
+    let mut new = foreign_key::next(table);
+    (new.columns[at].identity, new.columns[at].sequence) = (None, None);
     pending.put(Arc::new(new));
     Ok(None)
 }
 
-fn drop_expression(
+/// DROP EXPRESSION, also in the heirs. Returns the notice of IF EXISTS.
+pub(super) fn drop_expression(
     pending: &mut Pending,
     table: &Table,
     name: &str,
@@ -150,7 +106,8 @@ fn with_partitions(pending: &Pending, table: &Table, only: bool) -> Vec<Table> {
     pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
 }
 
-fn set_deferral(pending: &mut Pending, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
+/// ALTER CONSTRAINT, also in the partitions.
+pub(super) fn set_deferral(pending: &mut Pending, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
     let refused = |state, why: &str| {
         Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {why}", table.name)))
     };
@@ -180,14 +137,15 @@ fn set_deferral(pending: &mut Pending, table: &Table, name: &str, deferral: Defe
     Ok(())
 }
 
-fn switch_triggers(
+/// ENABLE or DISABLE TRIGGER.
+pub(super) fn switch_triggers(
     pending: &mut Pending,
     table: &Table,
-    (which, verb): (&Switched, &str),
+    (which, verb): (&TriggerSelection, &str),
     only: bool,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let is_named = |trigger: &&Object| !matches!(which, Switched::Named(name) if *name != trigger.name);
+    let is_named = |trigger: &&Object| !matches!(which, TriggerSelection::Named(name) if *name != trigger.name);
     let triggers = |table: u32| {
         catalog
             .users_of(table)
@@ -200,7 +158,7 @@ fn switch_triggers(
     if above.any(|above| triggers(above.id).next().is_some()) {
         return Err(SqlError::unsupported("ENABLE or DISABLE of a partitioned table's trigger for one partition"));
     }
-    if let (Switched::Named(name), None) = (which, triggers(table.id).next()) {
+    if let (TriggerSelection::Named(name), None) = (which, triggers(table.id).next()) {
         let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     }
@@ -214,7 +172,8 @@ fn switch_triggers(
         new.version += 1;
         pending.put_object(Arc::new(new));
     }
-    let has_keys = |member: &&Table| *which == Switched::All && (member.is_linked() || member.family.keys_disabled);
+    let has_keys =
+        |member: &&Table| *which == TriggerSelection::All && (member.is_linked() || member.family.keys_disabled);
     for member in with_partitions(pending, table, only).iter().filter(has_keys) {
         if !catalog.is_superuser() {
             return Err(denied(format!(

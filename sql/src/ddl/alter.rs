@@ -1,4 +1,4 @@
-//! ALTER TABLE: changes of columns and names, one after another.
+//! One subcommand of ALTER TABLE on one table. [`super::alter_table`] orders the subcommands and passes them on to heirs.
 //!
 //! | change | rows |
 //! | --- | --- |
@@ -9,43 +9,44 @@
 
 use std::{ops::ControlFlow, sync::Arc};
 
-use sqlparser::ast::{
-    self, AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, DropBehavior, Expr, GeneratedAs, Ident,
-    RenameTableNameKind, Statement, VisitMut, visit_expressions_mut,
-};
+use sqlparser::ast::{Expr, Ident, Statement, VisitMut, visit_expressions_mut};
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Entity, Identity, SequenceDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
     access::{Securable, roles},
     annotation::Topic,
     dependency,
     descriptor::MAX_COLUMNS,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     expression::{self, columns_of},
     name::{RelationName, folded, quoted},
     protection::Protection,
     store,
     types::{ColumnType, PgType},
 };
-use pg::ObjectKind;
+use pg::{
+    ObjectKind,
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
+};
 
 use super::{
-    Pending,
+    Pending, action,
     check::{self, Check},
-    column::{self, Definition, Draws},
+    collation,
+    column::{self, Draws},
     constraint::{self, Alone},
     create_table, default,
     drop::Request,
-    foreign_key, index, object, owner, primary_key,
+    family::{self, Place},
+    foreign_key, hint, object, owner,
     rewrite::{Rewrite, Source, rewrite},
-    validate,
+    type_name, validate,
 };
 use crate::{
     codec::table::alone,
     gateway::Gateway,
     row_engine::Expression,
     scalar::{Env, Scalar},
-    statement::{Command, parse_one, sequence::identity_options, type_names},
 };
 
 /// What a change may ask of its statement.
@@ -54,10 +55,10 @@ pub struct Altering<'a> {
     pub gateway: &'a Arc<Gateway>,
     /// Its transaction.
     pub alone: &'a Alone,
-}
-
-fn notice(state: SqlState, message: String) -> Vec<SqlError> {
-    vec![SqlError::notice(Severity::Notice, state, message)]
+    /// What the constants of partition bounds are read with.
+    pub facts: &'a pg::Facts,
+    /// ALTER TABLE ONLY.
+    pub only: bool,
 }
 
 impl Altering<'_> {
@@ -66,113 +67,77 @@ impl Altering<'_> {
         &self,
         pending: &mut Pending,
         table: &Table,
-        operation: &AlterTableOperation,
+        operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
-        check_kind(table, operation)?;
-        if let Some(request) = dropped_by(table, operation)? {
-            return Box::pin(super::drop::run(self.gateway, pending, request, self.alone)).await;
-        }
-        let notices = self.change_table(pending, table, operation).await?;
-        object::follow(pending, table).map(|()| notices)
-    }
-
-    async fn change_table(
-        &self,
-        pending: &mut Pending,
-        table: &Table,
-        operation: &AlterTableOperation,
-    ) -> SqlResult<Vec<SqlError>> {
+        use AlterAction as A;
+        let (Altering { gateway, alone, facts, only }, catalog) = (*self, Arc::clone(&pending.catalog));
+        let (place, mut notices) = (Place { gateway, alone, facts }, Vec::new());
         match operation {
-            AlterTableOperation::AddConstraint { constraint, not_valid } => {
-                constraint::add(self.gateway, pending, table, constraint, (*not_valid, self.alone)).await?;
+            A::DropColumn { .. } | A::DropConstraint { .. } => {
+                notices = Box::pin(super::drop::run(gateway, pending, dropped_by(table, operation)?, alone)).await?
             }
-            AlterTableOperation::ValidateConstraint { name } => {
-                constraint::validate(self.gateway, pending, table, (&folded(name), self.alone)).await?;
+            A::AddConstraint { constraint, not_valid } => {
+                constraint::add(gateway, pending, table, constraint, (*not_valid, alone)).await?
             }
-            AlterTableOperation::AddColumn { if_not_exists, column_def, column_position: None, .. } => {
-                return self.add_column(pending, table, column_def, *if_not_exists).await;
+            A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, (name, alone)).await?,
+            A::AlterConstraint(name, deferral) => action::set_deferral(pending, table, name, *deferral)?,
+            A::AddColumn { column, .. } => self.add_column(pending, table, column).await?,
+            A::AlterColumn(name, action) => notices.extend(self.alter_column(pending, table, name, action).await?),
+            A::RenameColumn { old, new } => rename_column(pending, table, old, new.clone())?,
+            A::RenameConstraint { old, new } => rename_constraint(pending, table, old, new.clone())?,
+            A::Rename(name) => rename_relation(pending, table, &table.name, name)?,
+            A::SetSchema(schema) => move_table(pending, table, schema)?,
+            A::RowSecurity(is_on) => {
+                pending.put(Arc::new(TableDescriptor { row_security: *is_on, ..foreign_key::next(table) }))
             }
-            AlterTableOperation::AlterColumn { column_name, op } => {
-                self.alter_column(pending, table, &folded(column_name), op).await?;
+            A::ForceRowSecurity(is_on) => force_row_security(pending, table, *is_on),
+            A::Owner(to) => {
+                notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
             }
-            AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
-                rename_column(pending, table, &folded(old_column_name), folded(new_column_name))?;
+            A::Attach(other, bound) => {
+                Box::pin(family::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
             }
-            AlterTableOperation::RenameConstraint { old_name, new_name } => {
-                rename_constraint(pending, table, &folded(old_name), folded(new_name))?;
+            A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
+            A::Detach { concurrently: true, .. } if !alone.single => {
+                let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
-            AlterTableOperation::RenameTable {
-                table_name: RenameTableNameKind::To(name) | RenameTableNameKind::As(name),
-            } => rename_relation(pending, table, &table.name, &RelationName::new(name)?.name)?,
-            AlterTableOperation::EnableRowLevelSecurity | AlterTableOperation::DisableRowLevelSecurity => {
-                let row_security = matches!(operation, AlterTableOperation::EnableRowLevelSecurity);
-                let version = table.version + 1;
-                pending.put(Arc::new(TableDescriptor { row_security, version, ..(**table).clone() }));
+            A::Detach { partition, .. } => family::detach(place, pending, table, catalog.relation(partition)?).await?,
+            A::Inherit(parent) => family::inherit(place, pending, table, catalog.relation(parent)?).await?,
+            A::NoInherit(parent) => family::disinherit(pending, table, catalog.relation(parent)?)?,
+            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
+            A::Hint(said) => {
+                let mut new = foreign_key::next(table);
+                hint::alter(&mut new, &table.name, said)?;
+                pending.put(Arc::new(new));
             }
-            AlterTableOperation::ForceRowLevelSecurity => force_row_security(pending, table, true),
-            AlterTableOperation::NoForceRowLevelSecurity => force_row_security(pending, table, false),
-            AlterTableOperation::OwnerTo { new_owner } => change_owner(pending, table, new_owner)?,
-            other => return Err(unsupported(other)),
         }
-        Ok(Vec::new())
+        if matches!(
+            operation,
+            A::AddColumn { .. }
+                | A::AlterColumn(..)
+                | A::AddConstraint { .. }
+                | A::Rename(_)
+                | A::RenameColumn { .. }
+                | A::RenameConstraint { .. }
+        ) {
+            object::follow(pending, table)?;
+        }
+        Ok(notices)
     }
 
-    async fn add_column(
-        &self,
-        pending: &mut Pending,
-        table: &Table,
-        definition: &ColumnDef,
-        if_not_exists: bool,
-    ) -> SqlResult<Vec<SqlError>> {
-        let Definition { column, key, unique, checks, references, draws } =
-            column::read(definition, table.next_column_id, &pending.catalog)?;
-        column::check_type(column.column_type, &pending.catalog)?;
-        if table.position(&column.name).is_some() {
-            let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
-            return match if_not_exists {
-                true => Ok(notice(SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"))),
-                false => Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message)),
-            };
-        }
+    /// Adds a column whose name is free. Its constraints are subcommands of their own.
+    async fn add_column(&self, pending: &mut Pending, table: &Table, definition: &ColumnDefinition) -> SqlResult<()> {
+        let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
         if table.columns.len() >= MAX_COLUMNS {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
             return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
         }
-        let (at, id) = (table.columns.len(), table.id);
         let mut new = foreign_key::next(table);
         new.next_column_id += 1;
-        new.annotate(Topic::Collation, column.id, column::collation(definition));
         new.columns.push(column);
-        self.fill_column(pending, table, new, draws).await?;
-        let now = |pending: &Pending| {
-            pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::undefined_table(&table.name))
-        };
-        if let Some(said) = key {
-            let key = create_table::Key { name: said.name, columns: vec![at], deferral: said.deferral };
-            let table = now(pending)?;
-            primary_key::add_key(self.gateway, pending, &table, key, self.alone).await?;
-        }
-        for said in unique {
-            let (table, deferral) = (now(pending)?, said.deferral);
-            let unique = index::Unique {
-                name: said.name,
-                columns: vec![at],
-                included: Vec::new(),
-                nulls_distinct: said.nulls_distinct,
-                deferral,
-                primary: false,
-            };
-            index::add(self.gateway, pending, &table, unique, self.alone).await?;
-        }
-        for said in checks {
-            let table = now(pending)?;
-            constraint::add_check(self.gateway, pending, &table, said, (false, self.alone)).await?;
-        }
-        for said in references {
-            let table = now(pending)?;
-            foreign_key::add(self.gateway, pending, &table, &said, (false, self.alone)).await?;
-        }
-        Ok(Vec::new())
+        column::annotate(&mut new, table.columns.len(), definition)?;
+        self.fill_column(pending, table, new, draws).await
     }
 
     /// Puts a table with a new last column into `pending`: its rows get what the column's default says.
@@ -280,32 +245,23 @@ impl Altering<'_> {
         pending: &mut Pending,
         table: &Table,
         name: &str,
-        operation: &AlterColumnOperation,
-    ) -> SqlResult<()> {
+        operation: &ColumnAction,
+    ) -> SqlResult<Option<SqlError>> {
         let at = table.place_of(name)?;
         let mut new = foreign_key::next(table);
         let column = &mut new.columns[at];
-        let of_default =
-            matches!(operation, AlterColumnOperation::DropDefault | AlterColumnOperation::SetDefault { .. });
-        if of_default && column.identity.is_some() {
-            return Err(
-                is_identity(table, name).with_hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead.")
-            );
-        }
-        if of_default && column.generated.is_some() {
-            return Err(SqlError::syntax(format!(
-                "column \"{name}\" of relation \"{}\" is a generated column",
-                table.name
-            )));
+        let of_default = matches!(operation, ColumnAction::DropDefault | ColumnAction::SetDefault(_));
+        if of_default {
+            check_has_default(table, column)?;
         }
         match operation {
-            AlterColumnOperation::SetNotNull if !column.nullable => return Ok(()),
-            AlterColumnOperation::SetNotNull => {
+            ColumnAction::SetNotNull if !column.nullable => return Ok(None),
+            ColumnAction::SetNotNull => {
                 let reader = self.alone.reader(self.gateway, &[table], "SET NOT NULL").await?;
                 self.alone.guard.run(validate::not_null(&reader, table, at)).await?;
                 column.nullable = false;
             }
-            AlterColumnOperation::DropNotNull => {
+            ColumnAction::DropNotNull => {
                 if table.primary_key.is_some() && table.key.contains(&at) {
                     let message = format!("column \"{name}\" is in a primary key");
                     return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -315,31 +271,36 @@ impl Altering<'_> {
                 }
                 column.nullable = true;
             }
-            AlterColumnOperation::DropDefault => {
+            ColumnAction::DropDefault => {
                 (column.default, column.sequence) = (None, None);
             }
-            AlterColumnOperation::SetDefault { value } => {
-                let (said, draws) = column::with_default(column, value, &pending.catalog)?;
-                *column = said;
-                if let Some(draws) = draws {
+            ColumnAction::SetDefault(value) => {
+                if let Some(draws) = column::set_default(column, value, &pending.catalog)? {
                     self.draw(pending, &mut new, at, draws).await?;
                 }
             }
-            AlterColumnOperation::SetDataType { data_type, using, .. } => {
-                return self.set_type(pending, table, at, (data_type, using.as_ref())).await;
+            ColumnAction::SetType { type_name, collation, using } => {
+                self.set_type(pending, table, at, (type_name, using.as_ref().map(|using| using.text.as_str()))).await?;
+                new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+                collation::set(&mut new, at, collation.as_ref())?;
             }
-            AlterColumnOperation::AddGenerated { generated_as, sequence_options } => {
+            ColumnAction::SetIdentity(options) => {
+                return action::set_identity(self.gateway, pending, (table, at), options).await.map(|()| None);
+            }
+            ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
+            ColumnAction::DropExpression { if_exists } => {
+                return action::drop_expression(pending, table, name, (*if_exists, self.only));
+            }
+            ColumnAction::AddIdentity(identity) => {
                 if column.nullable || column.identity.is_some() || column.default.is_some() {
                     return Err(not_for_identity(table, column));
                 }
-                let always = !matches!(generated_as, Some(GeneratedAs::ByDefault));
-                column.identity = Some(if always { Identity::Always } else { Identity::ByDefault });
-                let options = identity_options(sequence_options.as_deref().unwrap_or_default())?;
-                self.draw(pending, &mut new, at, Draws::New(options)).await?;
+                let draws = column::set_identity(column, identity)?;
+                self.draw(pending, &mut new, at, draws).await?;
             }
         }
         pending.put(Arc::new(new));
-        Ok(())
+        Ok(None)
     }
 
     async fn set_type(
@@ -347,22 +308,23 @@ impl Altering<'_> {
         pending: &mut Pending,
         table: &Table,
         at: usize,
-        (data_type, using): (&DataType, Option<&Expr>),
+        (data_type, using): (&TypeName, Option<&str>),
     ) -> SqlResult<()> {
-        let (from, to) = (table.columns[at].column_type, type_names::on_path(data_type, &pending.catalog)?);
+        let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
-        column::check_type(to, &pending.catalog)?;
+
         if from == to && using.is_none() {
             return Ok(());
         }
         check_unused(&pending.catalog, table, at)?;
         let column = &table.columns[at];
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
-            super::sequence::set_options(self.gateway, pending, &drawn, &format!("AS {}", to.sql_name())).await?;
+            let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
+            super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
         }
         let mut new = foreign_key::next(table);
         new.columns[at].column_type = to;
-        [Topic::Collation, Topic::Storage].into_iter().for_each(|topic| new.annotate(topic, column.id, None));
+        new.annotate(Topic::Storage, column.id, None);
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {
@@ -408,21 +370,19 @@ impl Altering<'_> {
     }
 }
 
-/// What DROP COLUMN or DROP CONSTRAINT names; `None` for another change. 42703, 42704.
-pub fn dropped_by(table: &Table, operation: &AlterTableOperation) -> SqlResult<Option<Request>> {
-    let (found, if_exists, behavior) = match operation {
-        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
-            let [name] = column_names.as_slice() else { return Err(SqlError::syntax("syntax error in DROP COLUMN")) };
-            (table.place_of(&folded(name)).map(|at| table.column_address(at)), if_exists, drop_behavior)
+/// What DROP COLUMN or DROP CONSTRAINT names; nothing for another subcommand. 42703, 42704.
+pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
+    let (found, if_exists, cascade) = match operation {
+        AlterAction::DropColumn { name, if_exists, cascade } => {
+            (table.place_of(name).map(|at| table.column_address(at)), if_exists, cascade)
         }
-        AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
-            let name = folded(name);
-            (table.constraint_address(&name).ok_or_else(|| constraint::unknown(table, &name)), if_exists, drop_behavior)
+        AlterAction::DropConstraint { name, if_exists, cascade } => {
+            (table.constraint_address(name).ok_or_else(|| constraint::unknown(table, name)), if_exists, cascade)
         }
-        _ => return Ok(None),
+        _ => return Ok(Request::default()),
     };
-    let mut request = Request { cascade: *behavior == Some(DropBehavior::Cascade), ..Request::default() };
-    request.add(found.map(|address| vec![address]), *if_exists).map(|()| Some(request))
+    let mut request = Request { cascade: *cascade, ..Request::default() };
+    request.add(found.map(|address| vec![address]), *if_exists).map(|()| request)
 }
 
 /// 0A000 for another type of a column that a generated column or an object uses, as in PostgreSQL.
@@ -447,6 +407,20 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail));
     }
     Ok(())
+}
+
+/// 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
+fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<()> {
+    let name = &column.name;
+    match (column.identity, &column.generated) {
+        (Some(_), _) => {
+            Err(is_identity(table, name).with_hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead."))
+        }
+        (_, Some(_)) => {
+            Err(SqlError::syntax(format!("column \"{name}\" of relation \"{}\" is a generated column", table.name)))
+        }
+        (None, None) => Ok(()),
+    }
 }
 
 fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
@@ -534,8 +508,10 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
         *text = expr.to_string();
     }
     for index in &mut new.special_indexes {
-        if let Ok(Command::Sql(statement)) = parse_one(&index.definition) {
-            let mut statement = Statement::clone(&statement);
+        if let Ok(Some(mut statement)) =
+            sqlparser::parser::Parser::parse_sql(&sqlparser::dialect::PostgreSqlDialect {}, &index.definition)
+                .map(|mut all| all.pop())
+        {
             rename_in(&mut statement, old, &name);
             if let Statement::CreateIndex(create) = &mut statement {
                 create
@@ -591,22 +567,6 @@ fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: Stri
     Ok(())
 }
 
-/// 42809 for what can't be done to a materialized view.
-fn check_kind(table: &TableDescriptor, operation: &AlterTableOperation) -> SqlResult<()> {
-    let action = match operation {
-        _ if table.family.materialized.is_none() => return Ok(()),
-        AlterTableOperation::AddConstraint { .. } => "ADD CONSTRAINT",
-        AlterTableOperation::AddColumn { .. } => "ADD COLUMN",
-        AlterTableOperation::DropColumn { .. } => "DROP COLUMN",
-        AlterTableOperation::AlterColumn { .. } => "ALTER COLUMN",
-        AlterTableOperation::EnableRowLevelSecurity => "ENABLE ROW SECURITY",
-        _ => return Ok(()),
-    };
-    let message = format!("ALTER action {action} cannot be performed on relation \"{}\"", table.name);
-    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-        .with_detail("This operation is not supported for materialized views."))
-}
-
 /// RENAME TO of a table, or of one of its indexes.
 pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&table.schema, name) {
@@ -658,41 +618,4 @@ pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResu
 fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {
     let object = Securable::table(table);
     pending.protect(&object, Protection { binds_owner, ..Protection::clone(&pending.catalog.protection(&object)) });
-}
-
-/// OWNER TO beside other changes of a table.
-fn change_owner(pending: &mut Pending, table: &Table, to: &ast::Owner) -> SqlResult<()> {
-    let to = match to {
-        ast::Owner::Ident(name) => pg::RoleName::Named(folded(name)),
-        ast::Owner::SessionUser => pg::RoleName::Session,
-        ast::Owner::CurrentRole | ast::Owner::CurrentUser => pg::RoleName::Current,
-    };
-    owner::alter(pending, &Securable::table(table), roles::resolve(&pending.catalog, &to)?).map(drop)
-}
-
-/// 0A000 that names the change.
-fn unsupported(operation: &AlterTableOperation) -> SqlError {
-    let text = operation.to_string();
-    let is_keyword = |word: &&str| word.chars().all(|letter| letter.is_ascii_uppercase());
-    let keywords: Vec<&str> = text.split_whitespace().take_while(is_keyword).collect();
-    SqlError::unsupported(format!("ALTER TABLE … {}", keywords.join(" ")))
-}
-
-/// 0A000 for a USING that reads a column whose type an earlier action changes. PostgreSQL would read that column's old values.
-pub fn check_using(operations: &[AlterTableOperation]) -> SqlResult<()> {
-    let mut retyped = Vec::new();
-    for operation in operations {
-        if let AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { using, .. } } =
-            operation
-        {
-            if let Some(name) =
-                using.iter().flat_map(catalog::expression::columns_of).find(|name| retyped.contains(name))
-            {
-                let what = format!("USING over column \"{name}\", whose type the same statement changes before,");
-                return Err(SqlError::unsupported(what).with_hint("Change the type of that column last."));
-            }
-            retyped.push(folded(column_name));
-        }
-    }
-    Ok(())
 }

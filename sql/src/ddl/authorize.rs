@@ -10,29 +10,23 @@ use catalog::{
     access::{Class, Securable, denied},
     acl,
     error::{SqlError, SqlResult},
-    name::{RelationName, folded, quoted},
+    name::{RelationName, quoted},
 };
-use pg::{DatabaseStatement, Defined, ObjectKind, authority::Authority};
-use sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption, DataType, ForeignKeyConstraint,
-    ObjectName, Statement, TableConstraint, Truncate, TruncateIdentityOption,
+use pg::{
+    DatabaseStatement, Defined, ObjectKind,
+    authority::Authority,
+    ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
 };
 
-use super::{Pending, locks};
-use crate::{row_engine::RowPlan, statement::type_names};
-
-fn table<'a>(catalog: &'a CatalogSnapshot, name: &ObjectName) -> Option<&'a Table> {
-    let name = RelationName::new(name).ok()?;
-    catalog.resolve(name.schema.as_deref(), &name.name).ok()
-}
+use super::{Pending, alter_table, locks, type_name};
+use crate::row_engine::RowPlan;
 
 /// A table, an index or a sequence, found as the statement about that class finds it.
-fn relation(catalog: &CatalogSnapshot, class: Class, name: &ObjectName) -> Option<Securable> {
-    let RelationName { schema, name } = RelationName::new(name).ok()?;
-    named(catalog, class, &(schema, name))
-}
-
-fn named(catalog: &CatalogSnapshot, class: Class, (schema, name): &pg::TableName) -> Option<Securable> {
+fn relation(
+    catalog: &CatalogSnapshot,
+    class: Class,
+    RelationName { schema, name }: &RelationName,
+) -> Option<Securable> {
     match class {
         Class::Index => catalog.table_of_index(schema.as_deref(), name).map(|table| Securable::index(table, name)),
         Class::Sequence => {
@@ -43,39 +37,41 @@ fn named(catalog: &CatalogSnapshot, class: Class, (schema, name): &pg::TableName
 }
 
 /// The user must own a table, an index or a sequence.
-pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &ObjectName) -> SqlResult<()> {
+pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &RelationName) -> SqlResult<()> {
     relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
 }
 
 /// A statement about tables, indexes and sequences.
-pub fn statement(catalog: &CatalogSnapshot, statement: &Statement) -> SqlResult<()> {
+pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
     match statement {
-        Statement::CreateTable(create) => {
-            let mut parents = create.inherits.iter().flatten().chain(&create.partition_of);
-            parents.try_for_each(|parent| owner(catalog, Class::Table, parent))?;
-            create.columns.iter().try_for_each(|definition| column(catalog, definition))?;
-            create.constraints.iter().try_for_each(|definition| constraint(catalog, definition))
+        Ddl::CreateTable(create) => {
+            create.parents.iter().try_for_each(|parent| owner(catalog, Class::Table, parent))?;
+            create
+                .columns
+                .iter()
+                .flat_map(|column| &column.type_name)
+                .try_for_each(|name| column_type(catalog, name))?;
+            references(catalog, &create.constraints)
         }
-        Statement::CreateIndex(create) => owner(catalog, Class::Table, &create.table_name),
-        Statement::Truncate(said) => truncate(catalog, said, statement),
-        Statement::AlterTable(alter) => alter_table(catalog, alter),
-        Statement::AlterIndex { name, .. } => owner(catalog, Class::Index, name),
-        // No other statement changes a table today. A new one has to own what it locks.
-        _ => locked(catalog, statement).try_for_each(|table| catalog.check_owner(&Securable::table(table))),
+        Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
+        Ddl::Truncate(said) => truncate(catalog, said, statement),
+        Ddl::AlterTable(alter) => alter_relation(catalog, alter),
+        Ddl::AlterSequence(alter) => owner(catalog, Class::Sequence, &alter.name),
+        Ddl::CreateSequence(_) | Ddl::DropCollation { .. } => Ok(()),
     }
 }
 
-fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Statement) -> impl Iterator<Item = &'a Table> + use<'a> {
+fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<Item = &'a Table> + use<'a> {
     locks::of(statement, catalog).into_iter().filter_map(|(id, _)| catalog.by_id(id))
 }
 
 /// The named tables and those that follow by CASCADE need TRUNCATE. Partitions and heirs need nothing.
-fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Statement) -> SqlResult<()> {
-    let named: Vec<&Table> = truncate.table_names.iter().filter_map(|target| table(catalog, &target.name)).collect();
+fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
+    let named: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
     let below: Vec<u32> = named.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
     for table in named.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
-        let restarts = matches!(truncate.identity, Some(TruncateIdentityOption::Restart));
+        let restarts = truncate.restart_identity;
         let mut restarted =
             catalog.sequences().filter(|known| restarts && known.owner.is_some_and(|linked| linked.table == table.id));
         restarted.try_for_each(|sequence| catalog.check_owner(&Securable::sequence(sequence)))?;
@@ -83,52 +79,42 @@ fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Statemen
     Ok(())
 }
 
-fn alter_table(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
-    let Some(table) = table(catalog, &alter.name) else { return Ok(()) };
-    let members = catalog.descendants(table.id).into_iter().take(if alter.only { 1 } else { usize::MAX });
-    members.map(|member| Securable::table(member)).try_for_each(|member| catalog.check_owner(&member))?;
-    alter.operations.iter().try_for_each(|operation| match operation {
-        AlterTableOperation::AddConstraint { constraint: definition, .. } => constraint(catalog, definition),
-        AlterTableOperation::AddColumn { column_def, .. } => column(catalog, column_def),
-        AlterTableOperation::AlterColumn { op: AlterColumnOperation::SetDataType { data_type, .. }, .. } => {
-            column_type(catalog, data_type)
+/// The user must own the relation, the heirs that follow, and the other side of ATTACH PARTITION, INHERIT and their kin.
+fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
+    let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
+    catalog.check_owner(&found)?;
+    let recurses = !alter.only && alter.actions.iter().any(AlterAction::recurses);
+    let members = alter_table::table(catalog, alter).filter(|_| recurses).map(|table| catalog.descendants(table.id));
+    members.into_iter().flatten().try_for_each(|member| catalog.check_owner(&Securable::table(member)))?;
+    for action in &alter.actions {
+        references(catalog, action.constraints())?;
+        match action {
+            AlterAction::AddColumn { column, .. } => {
+                column.type_name.iter().try_for_each(|name| column_type(catalog, name))?
+            }
+            AlterAction::AlterColumn(_, ColumnAction::SetType { type_name, .. }) => column_type(catalog, type_name)?,
+            AlterAction::AttachIndex(other) => owner(catalog, Class::Index, other)?,
+            _ => action.relative().map_or(Ok(()), |other| owner(catalog, Class::Table, other))?,
         }
-        _ => Ok(()),
+    }
+    Ok(())
+}
+
+fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
+    let found = type_name::resolve(name, catalog).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
+    let Some(found) = found.filter(|found| found.class == Class::Type) else { return Ok(()) };
+    if matches!(name, TypeName::Named { .. }) {
+        catalog.check_schema_usage(&found)?;
+    }
+    catalog.check(&found, acl::USAGE)
+}
+
+fn references(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
+    constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
+        let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
+        let named: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
+        catalog.check_columns(parent, if named.is_empty() { &parent.key } else { &named }, acl::REFERENCES)
     })
-}
-
-fn column_type(catalog: &CatalogSnapshot, data_type: &DataType) -> SqlResult<()> {
-    let of_type = type_names::on_path(data_type, catalog).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
-    of_type.iter().filter(|found| found.class == Class::Type).try_for_each(|found| catalog.check(found, acl::USAGE))
-}
-
-fn column(catalog: &CatalogSnapshot, definition: &ColumnDef) -> SqlResult<()> {
-    column_type(catalog, &definition.data_type)?;
-    definition.options.iter().try_for_each(|option| match &option.option {
-        ColumnOption::ForeignKey(key) => references(catalog, key),
-        _ => Ok(()),
-    })
-}
-
-fn constraint(catalog: &CatalogSnapshot, definition: &TableConstraint) -> SqlResult<()> {
-    if let TableConstraint::ForeignKey(key) = definition { references(catalog, key) } else { Ok(()) }
-}
-
-fn references(catalog: &CatalogSnapshot, key: &ForeignKeyConstraint) -> SqlResult<()> {
-    let Some(parent) = table(catalog, &key.foreign_table) else { return Ok(()) };
-    let named: Vec<usize> = key.referred_columns.iter().filter_map(|name| parent.position(&folded(name))).collect();
-    catalog.check_columns(parent, if named.is_empty() { &parent.key } else { &named }, acl::REFERENCES)
-}
-
-/// ATTACH PARTITION, INHERIT, SET SCHEMA and their kin: the user must own both sides.
-pub fn action(catalog: &CatalogSnapshot, action: &pg::TableAction) -> SqlResult<()> {
-    let relation =
-        |name| [Class::Table, Class::Index, Class::Sequence].into_iter().find_map(|class| named(catalog, class, name));
-    [Some(&action.table), action.change.other()]
-        .into_iter()
-        .flatten()
-        .filter_map(relation)
-        .try_for_each(|side| catalog.check_owner(&side))
 }
 
 /// A statement about a database.

@@ -178,7 +178,7 @@ mod tests {
 
     /// The keys of a CREATE TABLE, decoded: the first key column of each that lies in the table.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
-        let Some(split) = statement::borders::parse(sql, sql)? else { panic!("{sql}") };
+        let Some(split) = statement::borders::parse(sql, "postgres")? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };
         let table = create_table::described(create, &catalog::CatalogSnapshot::default())?;
         let settings = FormatSettings::default();

@@ -7,36 +7,15 @@ use catalog::{
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
     expression::{columns_of, parsed},
-    name::folded,
     types::{Datum, PgType},
 };
-use sqlparser::ast::{BinaryOperator, CheckConstraint, Expr, UnaryOperator, visit_expressions};
+use pg::ddl::CheckClause;
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
 
 use crate::{
     row_engine::Expression,
     scalar::{Compiler, Env, ParamTypes, Refusal, Scalar},
 };
-
-/// A CHECK as it was said.
-pub struct Said {
-    /// Its name, if it has one.
-    pub name: Option<String>,
-    /// What must not be false.
-    pub expr: Expr,
-    /// NO INHERIT.
-    pub no_inherit: bool,
-}
-
-impl Said {
-    /// Reads one. `name` is what a column's definition calls it.
-    pub fn new(check: &CheckConstraint, name: Option<String>) -> Self {
-        Said {
-            name: name.or_else(|| check.name.as_ref().map(folded)),
-            expr: (*check.expr).clone(),
-            no_inherit: check.no_inherit,
-        }
-    }
-}
 
 /// A compiled constraint.
 #[derive(Clone, Debug)]
@@ -65,17 +44,18 @@ impl Check {
 pub fn described(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
-    said: Said,
+    said: CheckClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<CheckDescriptor> {
-    let columns = columns_of(&said.expr);
+    let expr = parsed(&said.expr).ok_or_else(|| SqlError::unsupported("this form of CHECK"))?;
+    let columns = columns_of(&expr);
     for name in &columns {
         if table.position(name).is_none_or(|at| table.columns[at].hidden) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
         }
     }
-    compile(&said.expr, &catalog.saying(table, &said.expr.to_string()))?;
+    compile(&expr, &catalog.saying(table, &said.expr))?;
     let name = match said.name {
         Some(name) if taken.contains(&name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
@@ -88,7 +68,7 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken)
         }
     };
-    Ok(CheckDescriptor { id, name, expr: said.expr.to_string(), not_valid: false, no_inherit: said.no_inherit })
+    Ok(CheckDescriptor { id, name, expr: said.expr, not_valid: false, no_inherit: said.no_inherit })
 }
 
 /// A query stands in the expression.

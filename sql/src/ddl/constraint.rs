@@ -7,18 +7,17 @@ use catalog::{
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
-    name::folded,
     store::{self, rows_of},
     types::FormatSettings,
 };
 use kv::Txn;
+use pg::ddl::{CheckClause, Constraint, KeyClause};
 use proto::Timestamp;
-use sqlparser::ast::{ConstraintUsingIndex, TableConstraint};
 
 use super::{
     Pending,
     check::{self, Check},
-    create_table::Key,
+    create_table::{self, Key},
     foreign_key, index, primary_key, validate,
 };
 use crate::{gateway::Gateway, session::cancel::Guard};
@@ -70,25 +69,21 @@ pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
     table: &Table,
-    constraint: &TableConstraint,
+    constraint: &Constraint,
     (not_valid, alone): (bool, &Alone),
 ) -> SqlResult<()> {
     match constraint {
-        TableConstraint::PrimaryKey(primary) => primary_key::add(gateway, pending, table, primary, alone).await,
-        TableConstraint::Unique(unique) => {
-            let unique = index::read_unique(unique, &table.columns)?;
-            index::add(gateway, pending, table, unique, alone).await
+        Constraint::Key(key @ KeyClause { using_index: Some(index), .. }) => {
+            add_using(gateway, pending, table, (key, index), alone).await
         }
-        TableConstraint::ForeignKey(key) => {
-            let said = foreign_key::read(key, None, None)?;
-            foreign_key::add(gateway, pending, table, &said, (not_valid, alone)).await
+        Constraint::Key(key) if key.primary => {
+            primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, alone).await
         }
-        TableConstraint::Check(said) => {
-            add_check(gateway, pending, table, check::Said::new(said, None), (not_valid, alone)).await
+        Constraint::Key(key) => {
+            index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, alone).await
         }
-        TableConstraint::PrimaryKeyUsingIndex(said) => add_using(gateway, pending, table, (said, true), alone).await,
-        TableConstraint::UniqueUsingIndex(said) => add_using(gateway, pending, table, (said, false), alone).await,
-        _ => Err(SqlError::unsupported("an EXCLUDE constraint")),
+        Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, (not_valid, alone)).await,
+        Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), (not_valid, alone)).await,
     }
 }
 
@@ -97,11 +92,10 @@ async fn add_using(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
     table: &Table,
-    (said, primary): (&ConstraintUsingIndex, bool),
+    (key, old): (&KeyClause, &str),
     alone: &Alone,
 ) -> SqlResult<()> {
-    let (old, deferral) = (folded(&said.index_name), foreign_key::deferral(said.characteristics.as_ref())?);
-    let name = said.name.as_ref().map_or_else(|| old.clone(), folded);
+    let (name, primary, deferral) = (key.name.as_deref().unwrap_or(old).to_owned(), key.primary, key.deferral);
     let unfit = |message: String| {
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("Cannot create a primary key or unique constraint using such an index."))
@@ -110,10 +104,10 @@ async fn add_using(
         _ if table.family.partitioned_by.is_some() => {
             return Err(SqlError::unsupported("USING INDEX on a partitioned table"));
         }
-        _ if !table.has_index(&old) => {
+        _ if !table.has_index(old) => {
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
         }
-        _ if table.has_constraint(&old) => {
+        _ if table.has_constraint(old) => {
             return Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("index \"{old}\" is already associated with a constraint"),
@@ -175,11 +169,11 @@ async fn check_rows(
         .await
 }
 
-pub(super) async fn add_check(
+async fn add_check(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
     table: &Table,
-    said: check::Said,
+    said: CheckClause,
     (not_valid, alone): (bool, &Alone),
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;

@@ -5,35 +5,33 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
     annotation::{Topic, WHOLE},
-    descriptor::{MAX_COLUMNS, MAX_KEY_COLUMNS, ROW_ID_COLUMN},
+    descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
     error::{Severity, SqlError, SqlResult, SqlState},
     family::OnCommit,
     foreign_key::Deferral,
-    name::{RelationName, folded, quoted},
+    name::quoted,
     sequence::Owner,
     store,
     system::oids,
     types::PgType,
 };
-use sqlparser::ast::{self, ColumnOption, CreateTable, Expr, PrimaryKeyConstraint, Statement, TableConstraint};
+use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
 
 use super::{
-    Pending,
-    check::{self, Said},
-    column::{self, Definition, Draws},
+    Pending, check,
+    column::{self, Draws},
     foreign_key,
     index::{self, Unique},
 };
-use crate::{gateway::Gateway, row_engine::Expression, statement::sequence::SequenceOptions};
+use crate::{gateway::Gateway, row_engine::Expression};
 
 /// A notice for the client, when there is one.
 pub type Notice = Option<SqlError>;
 
 /// Creates a table in `pending`, with the sequences and indexes its definition asks for.
 pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Notice> {
-    check_clauses(create)?;
-    let name = RelationName::new(&create.name)?;
-    let schema = pending.catalog.creation_schema(&name, create.temporary)?;
+    let name = &create.name;
+    let schema = pending.catalog.creation_schema(name, create.temporary)?;
     if pending.catalog.has_relation(&schema, &name.name) {
         let duplicate = store::duplicate_relation(&name.name);
         if !create.if_not_exists {
@@ -42,7 +40,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
-    let mut design = describe(create, (schema, name.name), &pending.catalog)?;
+    let mut design = describe(create, (schema, name.name.clone()), &pending.catalog)?;
     design.table.family.on_commit = match create.on_commit {
         Some(_) if !design.table.is_temporary() => {
             return Err(SqlError::new(
@@ -50,15 +48,15 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
                 "ON COMMIT can only be used on temporary tables",
             ));
         }
-        Some(ast::OnCommit::DeleteRows) => OnCommit::DeleteRows,
-        Some(ast::OnCommit::Drop) => OnCommit::Drop,
-        Some(ast::OnCommit::PreserveRows) | None => OnCommit::PreserveRows,
+        Some(CommitAction::DeleteRows) => OnCommit::DeleteRows,
+        Some(CommitAction::Drop) => OnCommit::Drop,
+        Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
     };
-    super::hint::of_new_table(&mut design.table, &create.table_options)?;
+    super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
     design.table.annotate(Topic::Unlogged, WHOLE, create.unlogged.then(String::new));
-    (1..)
-        .zip(&create.columns)
-        .for_each(|(id, said)| design.table.annotate(Topic::Collation, id, column::collation(said)));
+    for (at, definition) in create.columns.iter().enumerate() {
+        column::annotate(&mut design.table, at, definition)?;
+    }
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {
         // The usual name may be too long, or that of a table that had this name before.
@@ -78,7 +76,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
 fn add_references(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
-    references: &[foreign_key::Said],
+    references: &[ForeignKeyClause],
 ) -> SqlResult<()> {
     let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
     let drawn = table.columns.iter().filter_map(|column| column.sequence);
@@ -102,7 +100,7 @@ async fn made(
     more: usize,
 ) -> SqlResult<(TableDescriptor, Vec<Sequence>)> {
     let Design { mut table, draws, uniques, checks, .. } = design;
-    table.columns.iter().try_for_each(|known| column::check_type(known.column_type, catalog))?;
+
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
@@ -162,9 +160,9 @@ pub(super) fn owned_sequence(
     taken: &[String],
 ) -> SqlResult<SequenceDescriptor> {
     let column = &table.columns[at];
-    let mut sequence = super::sequence::described(options, column.column_type.pg_type)?;
+    let mut sequence = super::sequence::described(options, column.column_type.pg_type, catalog)?;
     sequence.schema.clone_from(&table.schema);
-    sequence.name = match options.name.as_ref().map(RelationName::new).transpose()? {
+    sequence.name = match options.name.clone() {
         None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken),
         Some(said) if said.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
             let message = "sequence must be in same schema as table it is linked to";
@@ -180,23 +178,13 @@ pub(super) fn owned_sequence(
     Ok(sequence)
 }
 
-/// The table that a CREATE TABLE describes, without ids.
-pub fn described(statement: &Statement, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
-    let Statement::CreateTable(create) = statement else { return Err(SqlError::internal("no CREATE TABLE")) };
-    check_clauses(create)?;
-    let name = RelationName::new(&create.name)?;
-    let name = (catalog.creation_schema(&name, create.temporary)?, name.name);
+/// The table that a CREATE TABLE with SPLIT describes, without ids. 0A000 unless the statement has all of the table's columns and rows.
+pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
+    if !create.likes.is_empty() || !create.parents.is_empty() || create.partition_key.is_some() {
+        return Err(SqlError::unsupported("CREATE TABLE … SPLIT with LIKE, INHERITS or partitions"));
+    }
+    let name = (catalog.creation_schema(&create.name, create.temporary)?, create.name.name.clone());
     describe(create, name, catalog).map(|design| design.table)
-}
-
-/// The statement makes a table with an identity column or a generated column.
-pub fn generates(statement: &Statement) -> bool {
-    let Statement::CreateTable(create) = statement else { return false };
-    create
-        .columns
-        .iter()
-        .flat_map(|column| &column.options)
-        .any(|said| matches!(said.option, ColumnOption::Generated { .. }))
 }
 
 /// A table, and what is to be made with it.
@@ -205,37 +193,29 @@ struct Design {
     /// Positions of columns whose default is drawn from a sequence.
     draws: Vec<(usize, Draws)>,
     uniques: Vec<Unique>,
-    checks: Vec<Said>,
-    references: Vec<foreign_key::Said>,
+    checks: Vec<CheckClause>,
+    references: Vec<ForeignKeyClause>,
 }
 
-fn check_clauses(create: &CreateTable) -> SqlResult<()> {
-    let waits = [
-        (create.query.is_some(), "CREATE TABLE AS"),
-        (create.like.is_some(), "CREATE TABLE LIKE"),
-        (create.inherits.is_some(), "INHERITS"),
-        (create.partition_by.is_some() || create.partition_of.is_some(), "a partitioned table"),
-        (create.or_replace, "CREATE OR REPLACE TABLE"),
-        (create.external, "an external table"),
-    ];
-    waits.into_iter().find(|(said, _)| *said).map_or(Ok(()), |(_, feature)| Err(SqlError::unsupported(feature)))
+/// 54011 for too many columns.
+pub fn check_width(create: &CreateTable) -> SqlResult<()> {
+    match create.columns.len() < MAX_COLUMNS {
+        true => Ok(()),
+        false => {
+            Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
+        }
+    }
 }
 
 fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &CatalogSnapshot) -> SqlResult<Design> {
-    if create.columns.len() >= MAX_COLUMNS {
-        return Err(SqlError::new(
-            SqlState::TOO_MANY_COLUMNS,
-            format!("tables can have at most {MAX_COLUMNS} columns"),
-        ));
-    }
+    check_width(create)?;
     let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
     let mut key: Option<Key> = None;
     let (mut draws, mut uniques, mut checks) = (Vec::new(), Vec::new(), Vec::new());
     let mut references = Vec::new();
     for definition in &create.columns {
         let at = columns.len();
-        let Definition { column, key: is_key, unique, checks: checked, references: referenced, draws: drawn } =
-            column::read(definition, at as u32 + 1, catalog)?;
+        let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
         if columns.iter().any(|known| known.name == column.name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
@@ -244,35 +224,15 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
         }
         columns.push(column);
         draws.extend(drawn.map(|drawn| (at, drawn)));
-        checks.extend(checked);
-        references.extend(referenced);
-        let of_column = |unique: column::Unique| Unique {
-            name: unique.name,
-            columns: vec![at],
-            included: Vec::new(),
-            nulls_distinct: unique.nulls_distinct,
-            deferral: unique.deferral,
-            primary: false,
-        };
-        uniques.extend(unique.into_iter().map(of_column));
-        if let Some(said) = is_key {
-            set_key(&mut key, &name, Key { name: said.name, columns: vec![at], deferral: said.deferral })?;
-        }
     }
     for constraint in &create.constraints {
         match constraint {
-            TableConstraint::PrimaryKey(primary) => {
-                set_key(&mut key, &name, read_key(primary, &columns)?)?;
-            }
-            TableConstraint::Unique(unique) => uniques.push(index::read_unique(unique, &columns)?),
-            TableConstraint::ForeignKey(key) => references.push(foreign_key::read(key, None, None)?),
-            TableConstraint::Check(check) => checks.push(Said::new(check, None)),
-            _ => return Err(SqlError::unsupported("an EXCLUDE constraint")),
+            Constraint::Key(primary) if primary.primary => set_key(&mut key, &name, read_key(primary, &columns)?)?,
+            Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
+            Constraint::ForeignKey(key) => references.push(key.clone()),
+            Constraint::Check(check) => checks.push(check.clone()),
         }
     }
-    let unique = uniques.iter().flat_map(|unique| &unique.columns);
-    let indexed = key.iter().flat_map(|key| &key.columns).chain(unique);
-    indexed.into_iter().try_for_each(|at| column::indexable(&columns[*at]))?;
     let mut uniques = without_repeats(&mut key, uniques);
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
@@ -334,13 +294,10 @@ impl Key {
     }
 }
 
-/// Reads a table's PRIMARY KEY.
-pub fn read_key(primary: &PrimaryKeyConstraint, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    Ok(Key {
-        name: primary.name.as_ref().map(folded),
-        columns: key_positions(primary, columns)?,
-        deferral: foreign_key::deferral(primary.characteristics.as_ref())?,
-    })
+/// Reads a table's PRIMARY KEY. Rows are stored by the key, so it includes all other columns anyway.
+pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
+    let Unique { name, columns, deferral, .. } = index::read_unique(primary, columns)?;
+    Ok(Key { name, columns, deferral })
 }
 
 /// The primary key's name and columns, which get NOT NULL; or the hidden row id, which is added. Then maybe the primary key that is an
@@ -380,33 +337,4 @@ pub fn multiple_keys(table: &str) -> SqlError {
 pub fn row_id() -> ColumnDescriptor {
     let column = ColumnDescriptor::new(0, ROW_ID_COLUMN, PgType::Int8.plain());
     ColumnDescriptor { nullable: false, hidden: true, ..column }
-}
-
-/// Positions of a key's columns; 42703 for an unknown one, 42701 for one named twice, 54011 for too many.
-fn key_positions(primary: &PrimaryKeyConstraint, columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
-    if primary.columns.len() > MAX_KEY_COLUMNS {
-        return Err(SqlError::new(
-            SqlState::TOO_MANY_COLUMNS,
-            format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index"),
-        ));
-    }
-    let mut positions = Vec::with_capacity(primary.columns.len());
-    for column in &primary.columns {
-        let Expr::Identifier(name) = &column.column.expr else {
-            return Err(SqlError::syntax("a primary key consists of columns"));
-        };
-        let name = folded(name);
-        let at = columns.iter().position(|column| column.name == name && !column.hidden).ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"))
-        })?;
-        if positions.contains(&at) {
-            return Err(SqlError::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column \"{name}\" appears twice in primary key constraint"),
-            ));
-        }
-        column::indexable(&columns[at])?;
-        positions.push(at);
-    }
-    Ok(positions)
 }

@@ -1,117 +1,192 @@
-//! What a table is, as the elements of a CREATE TABLE: for LIKE, for partitions, for tables that inherit. PURE.
+//! An existing relation as the elements of a CREATE TABLE: for LIKE, for partitions, and for tables that inherit. PURE.
 
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Identity, Table,
-    name::quoted,
+    CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
+    access::Class,
+    acl,
+    annotation::Topic,
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, quoted},
     system::{functions, made, oids},
-    types::Datum,
 };
-use pg::Like;
+use pg::ddl::{
+    CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
+    KeyClause, Like, SequenceOptions,
+};
 
-/// Definitions of a table.
+use super::{collation, type_name};
+
+/// What a new table copies from a relation.
 #[derive(Default)]
 pub struct Definitions {
-    /// Names of columns, and what defines them.
-    pub columns: Vec<(String, String)>,
-    /// Constraints of the table.
-    pub constraints: Vec<String>,
-    /// Statements that follow CREATE TABLE.
-    pub after: Vec<String>,
+    /// The columns.
+    pub columns: Vec<ColumnDefinition>,
+    /// The constraints.
+    pub constraints: Vec<Constraint>,
+    /// The indexes that belong to no constraint.
+    pub indexes: Vec<CreateIndex>,
+    /// A COMMENT statement for each column with a comment.
+    pub comments: Vec<String>,
 }
 
-impl Definitions {
-    /// What stands in the parentheses of CREATE TABLE.
-    pub fn elements(&self) -> Vec<String> {
-        self.columns.iter().map(|(_, text)| text).chain(&self.constraints).cloned().collect()
+/// What a LIKE clause gives to the table `new`. 42P01, 42501 without SELECT, 42809 for a sequence or an index.
+pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) -> SqlResult<Definitions> {
+    let found = catalog.securable_relation(&like.table.pair())?;
+    let (schema, name) = (found.schema.as_deref(), &found.name);
+    if matches!(found.class, Class::Sequence | Class::Index) {
+        let kinds = if found.class == Class::Index { "indexes" } else { "sequences" };
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("relation \"{name}\" is invalid in LIKE clause"),
+        )
+        .with_detail(format!("This operation is not supported for {kinds}.")));
     }
-}
-
-/// Name and type.
-pub fn typed(snapshot: &Arc<CatalogSnapshot>, column: &ColumnDescriptor) -> String {
-    let column_type = column.column_type;
-    let oid = Datum::Oid(column_type.pg_type.oid());
-    let shown = functions::Names::of(snapshot).type_name(&oid, &Datum::Int4(column_type.type_mod));
-    let shown = match &shown {
-        Datum::Text(name) => name.as_str(),
-        _ => "text",
+    catalog.check(&found, acl::SELECT)?;
+    if found.is_builtin() {
+        return Err(SqlError::unsupported("LIKE of a system relation"));
+    }
+    let Some(view) = catalog.view(schema, name) else {
+        return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
-    format!("{} {shown}", quoted(&column.name))
+    let columns = made::views(catalog)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
+    Ok(Definitions { columns: columns.iter().flatten().map(name_and_type).collect(), ..Definitions::default() })
 }
 
-/// What `like` includes of a table, for a new one with the name `new`.
-pub fn of_table(snapshot: &Arc<CatalogSnapshot>, table: &Table, like: &Like, new: &str) -> Definitions {
-    let mut all = Definitions::default();
-    for (_, column) in table.visible() {
-        let mut text = typed(snapshot, column);
-        if !column.nullable {
-            text.push_str(" NOT NULL");
-        }
-        text.push_str(&value(snapshot, column, like));
-        all.columns.push((column.name.clone(), text));
-    }
-    if like.constraints {
-        for check in &table.checks {
-            let no_inherit = if check.no_inherit { " NO INHERIT" } else { "" };
-            all.constraints.push(format!("CONSTRAINT {} CHECK ({}){no_inherit}", quoted(&check.name), check.expr));
-        }
+/// What `like` includes of a table, for the table `new`.
+pub fn of_table(
+    catalog: &Arc<CatalogSnapshot>,
+    table: &TableDescriptor,
+    like: &Like,
+    new: &RelationName,
+) -> SqlResult<Definitions> {
+    let columns = table.visible().map(|(_, own)| column(catalog, table, own, like)).collect::<SqlResult<_>>()?;
+    let mut all = Definitions { columns, ..Definitions::default() };
+    for check in table.checks.iter().filter(|_| like.constraints) {
+        let (name, expr) = (Some(check.name.clone()), check.expr.clone());
+        all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit }));
     }
     if like.indexes {
-        all.constraints.extend(table.primary_key.iter().map(|_| functions::primary_key_definition(table)));
-        let constraints = table.indexes.iter().filter(|index| index.constraint);
-        all.constraints.extend(constraints.map(|index| functions::unique_definition(table, index)));
-        all.after.extend(indexes(table, new));
+        all.constraints.extend(keys(table).map(Constraint::Key));
+        all.indexes = indexes(table, new)?;
     }
     if like.comments {
-        let said = made::descriptions(snapshot, Some(oids::of(table.id))).unwrap_or_default();
-        for (_, column) in table.visible() {
-            let is_it =
-                |one: &&made::Description| one.subject.oid == oids::of(table.id) && one.subject.column == column.id;
-            let Some(one) = said.iter().find(is_it) else { continue };
-            let (name, text) = (quoted(&column.name), one.text.replace('\'', "''"));
-            all.after.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
+        let oid = oids::of(table.id);
+        for comment in made::descriptions(catalog, Some(oid))?.iter().filter(|comment| comment.subject.oid == oid) {
+            let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
+                continue;
+            };
+            let (name, text) = (quoted(&column.name), comment.text.replace('\'', "''"));
+            all.comments.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
         }
     }
-    all
+    Ok(all)
+}
+
+/// What a partition, or another child, has from its parent. Foreign keys are apart.
+pub fn inheritance(is_partition: bool) -> Like {
+    Like { defaults: true, generated: true, constraints: true, storage: true, indexes: is_partition, ..Like::default() }
+}
+
+fn name_and_type(column: &ColumnDescriptor) -> ColumnDefinition {
+    ColumnDefinition {
+        name: column.name.clone(),
+        type_name: Some(type_name::of(column.column_type)),
+        ..ColumnDefinition::default()
+    }
+}
+
+/// What `like` includes of a column.
+pub fn column(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+    like: &Like,
+) -> SqlResult<ColumnDefinition> {
+    Ok(ColumnDefinition {
+        collation: collation::of_column(table, column.id),
+        storage: table.annotation(Topic::Storage, column.id).filter(|_| like.storage).map(str::to_owned),
+        not_null: !column.nullable,
+        value: value(catalog, column, like)?,
+        ..name_and_type(column)
+    })
+}
+
+fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &Like) -> SqlResult<Option<ColumnValue>> {
+    if let Some(expr) = &column.generated {
+        return Ok(like.generated.then(|| ColumnValue::Generated(expr.clone())));
+    }
+    let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
+        (Some(identity), Some(sequence)) => {
+            let own = sequence.options;
+            let options = SequenceOptions {
+                start: Some(own.start),
+                increment: Some(own.increment),
+                min: Some(Some(own.min)),
+                max: Some(Some(own.max)),
+                cache: Some(own.cache),
+                cycle: Some(own.cycle),
+                ..SequenceOptions::default()
+            };
+            let clause = IdentityClause { always: identity == Identity::Always, options };
+            return Ok(like.identity.then(|| ColumnValue::Identity(Box::new(clause))));
+        }
+        (None, Some(sequence)) => {
+            let name = RelationName::qualified(&sequence.schema, &sequence.name).to_string();
+            Some(format!("nextval('{}'::regclass)", name.replace('\'', "''")))
+        }
+        (_, None) => column.default.clone(),
+    };
+    Ok(default.filter(|_| like.defaults).map(|text| Expression::parse(&text).map(ColumnValue::Default)).transpose()?)
+}
+
+fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a usize>) -> Vec<String> {
+    positions.into_iter().map(|at| table.columns[*at].name.clone()).collect()
+}
+
+/// The PRIMARY KEY and UNIQUE constraints, without their names.
+fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
+    let primary = table.primary_key.iter().map(|_| KeyClause {
+        primary: true,
+        columns: names(table, &table.key),
+        ..KeyClause::default()
+    });
+    primary.chain(table.indexes.iter().filter(|index| index.constraint).map(|index| KeyClause {
+        primary: index.primary,
+        columns: names(table, index.columns.iter().map(|column| &column.at)),
+        included: names(table, &index.included),
+        nulls_not_distinct: !index.nulls_distinct,
+        deferral: index.deferral,
+        ..KeyClause::default()
+    }))
+}
+
+/// The foreign keys of a table, for a new partition.
+pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<Constraint> {
+    let clause = |key: &ForeignKeyDescriptor| {
+        let parent = catalog.by_id(key.parent)?;
+        Some(Constraint::ForeignKey(ForeignKeyClause {
+            name: Some(key.name.clone()),
+            columns: names(table, &key.columns),
+            parent: RelationName::qualified(&parent.schema, &parent.name),
+            referenced: names(parent, &key.referenced),
+            match_full: key.match_full,
+            on_update: key.on_update,
+            on_delete: key.on_delete,
+            set_on_delete: names(table, key.set_on_delete.iter().filter_map(|place| key.columns.get(*place))),
+            deferral: key.deferral,
+        }))
+    };
+    table.foreign_keys.iter().filter_map(clause).collect()
 }
 
 /// The statements that give the table `new` the indexes of `table` that are no constraints. The new indexes get names of their own.
-pub fn indexes(table: &Table, new: &str) -> Vec<String> {
-    let plain = table.indexes.iter().filter(|index| !index.constraint);
-    let plain = plain.map(|index| (index.unique, functions::index_definition(table, index)));
-    let special = table.special_indexes.iter().map(|index| (index.unique, index.definition.clone()));
-    let statement = |(unique, definition): (bool, String)| {
-        let (_, what) = definition.split_once(" USING ")?;
-        Some(format!("CREATE {}INDEX ON {new} USING {what}", if unique { "UNIQUE " } else { "" }))
-    };
-    plain.chain(special).filter_map(statement).collect()
-}
-
-/// Where a column's values come from.
-fn value(snapshot: &CatalogSnapshot, column: &ColumnDescriptor, like: &Like) -> String {
-    if let Some(expr) = &column.generated {
-        return if like.generated { format!(" GENERATED ALWAYS AS ({expr}) STORED") } else { String::new() };
-    }
-    let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
-    if let (Some(identity), Some(sequence)) = (column.identity, sequence) {
-        if !like.identity {
-            return String::new();
-        }
-        let how = if identity == Identity::Always { "ALWAYS" } else { "BY DEFAULT" };
-        let options = &sequence.options;
-        let cycle = if options.cycle { " CYCLE" } else { "" };
-        return format!(
-            " GENERATED {how} AS IDENTITY (START {} INCREMENT {} MINVALUE {} MAXVALUE {} CACHE {}{cycle})",
-            options.start, options.increment, options.min, options.max, options.cache
-        );
-    }
-    match (&column.default, sequence) {
-        (Some(_), _) if !like.defaults => String::new(),
-        (Some(default), Some(sequence)) if default.starts_with("nextval(") => {
-            format!(" DEFAULT nextval('{}.{}'::regclass)", quoted(&sequence.schema), quoted(&sequence.name))
-        }
-        (Some(default), _) => format!(" DEFAULT {default}"),
-        (None, _) => String::new(),
-    }
+pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
+    let plain =
+        table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));
+    let definitions = plain.chain(table.special_indexes.iter().map(|index| index.definition.clone()));
+    definitions
+        .map(|text| Ok(CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? }))
+        .collect()
 }

@@ -6,26 +6,24 @@
 use std::sync::Arc;
 
 use catalog::{
-    ForeignKeyDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     descriptor::{CheckDescriptor, IndexDescriptor},
     error::{Severity, SqlError, SqlResult, SqlState},
     family::{Family, Partition},
     foreign_key::Deferral,
-    name::{RelationName, folded, quoted},
+    name::RelationName,
     names,
     system::oids,
-    types::PgType,
 };
-use pg::{Like, Shown, TableName};
-use sqlparser::ast::{
-    ColumnDef, ColumnOption, CreateIndex, CreateTable, Ident, ObjectName, Statement, TableConstraint,
+use pg::{
+    Shown,
+    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable},
 };
 
-use super::{Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, heirs, index, validate};
-use crate::{
-    gateway::Gateway,
-    statement::{Command, parse_one, type_names},
+use super::{
+    Pending, check::Check, constraint::Alone, create_table, definition, foreign_key, heirs, index, type_name, validate,
 };
+use crate::gateway::Gateway;
 
 /// Where a change of the schema happens.
 #[derive(Clone, Copy)]
@@ -38,11 +36,6 @@ pub struct Place<'a> {
     pub facts: &'a pg::Facts,
 }
 
-/// The statement makes a partition, a partitioned table, or one that inherits.
-pub fn is_meant(create: &CreateTable) -> bool {
-    create.partition_by.is_some() || create.partition_of.is_some() || create.inherits.is_some()
-}
-
 fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
@@ -52,57 +45,52 @@ fn not_partitioned(what: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
 }
 
-/// Runs such a CREATE TABLE; its notices.
+/// Runs a CREATE TABLE without LIKE; its notices.
 pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Vec<SqlError>> {
-    let named = create.inherits.iter().flatten().chain(&create.partition_of);
-    let parents = named.map(|name| resolved(pending, name)).collect::<SqlResult<Vec<Table>>>()?;
+    let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
+    let name = RelationName::qualified(&schema, &create.name.name);
+    let parents =
+        create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
-    let name = RelationName::new(&create.name)?;
-    let Written { create: plain, after, mut notices } = written_out(pending, create, &parents)?;
-    if let Some(exists) = create_table::create(place.gateway, pending, &plain).await? {
+    create_table::check_width(create)?;
+    let (all, mut notices) = with_inherited(&pending.catalog, create, &name, &parents)?;
+    let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
+    if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
         return Ok(vec![exists]);
     }
-    let schema = pending.catalog.creation_schema(&name, create.temporary)?;
-    let unknown = || SqlError::internal(format!("table {} was not made", name.name));
+    let unknown = || SqlError::internal(format!("table {name} was not made"));
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
-    if let Some(by) = &create.partition_by {
-        table = partitioned(pending, &table, &by.to_string())?;
-    }
-    if create.inherits.is_some() {
-        let (columns, checks) =
-            (create.columns.iter().map(|said| folded(&said.name)), create.constraints.iter().filter_map(check_name));
-        let of_columns =
-            create.columns.iter().flat_map(|said| &said.options).filter_map(|option| option.name.as_ref().map(folded));
-        table = heirs::keep_local(pending, &table, &Vec::from_iter(columns), &Vec::from_iter(checks.chain(of_columns)));
+    if let Some(by) = &create.partition_key {
+        table = partitioned(pending, &table, by)?;
     }
     if !parents.is_empty() {
-        let bound = create.for_values.as_ref().map(ToString::to_string);
-        enter(place, pending, (&table, true), &parents, bound.as_deref()).await?;
-    }
-    notices.extend(create_indexes(place, pending, &after).await?);
-    Ok(notices)
-}
-
-async fn create_indexes(place: Place<'_>, pending: &mut Pending, statements: &[String]) -> SqlResult<Vec<SqlError>> {
-    let mut notices = Vec::new();
-    for text in statements {
-        let Command::Sql(statement) = parse_one(text)? else { continue };
-        if let Statement::CreateIndex(create) = &*statement {
-            notices.extend(index::create(place.gateway, pending, create, place.alone).await?);
+        if create.bound.is_none() {
+            let columns = Vec::from_iter(create.columns.iter().map(|column| column.name.clone()));
+            let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
+            table = heirs::keep_local(pending, &table, &columns, &checks);
         }
+        Box::pin(enter(place, pending, (&table, true), &parents, create.bound.as_deref())).await?;
     }
+    notices.extend(Box::pin(create_indexes(place, pending, &all.indexes)).await?);
     Ok(notices)
 }
 
-fn resolved(pending: &Pending, name: &ObjectName) -> SqlResult<Table> {
-    let name = RelationName::new(name)?;
-    pending.catalog.resolve(name.schema.as_deref(), &name.name).cloned()
+async fn create_indexes(
+    place: Place<'_>,
+    pending: &mut Pending,
+    statements: &[CreateIndex],
+) -> SqlResult<Vec<SqlError>> {
+    let mut notices = Vec::new();
+    for create in statements {
+        notices.extend(index::create(place.gateway, pending, create, place.alone).await?);
+    }
+    Ok(notices)
 }
 
 fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
     for parent in parents {
         let (name, is_partitioned) = (&parent.name, parent.family.partitioned_by.is_some());
-        match create.partition_of.is_some() {
+        match create.bound.is_some() {
             true if !is_partitioned => return Err(not_partitioned(format!("\"{name}\""))),
             false if is_partitioned => return wrong_kind(format!("cannot inherit from partitioned table \"{name}\"")),
             false if parent.family.partition.is_some() => {
@@ -111,165 +99,103 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
             _ => {}
         }
     }
-    if create.partition_by.is_some() && create.inherits.is_some() {
+    if create.partition_key.is_some() && create.bound.is_none() && !parents.is_empty() {
         return wrong_kind("cannot create partitioned table as inheritance child".to_owned());
     }
     Ok(())
 }
 
-/// A statement with all that the table has from its parents.
-struct Written {
-    create: CreateTable,
-    /// Statements that make its indexes.
-    after: Vec<String>,
-    notices: Vec<SqlError>,
-}
-
-/// What a new table has from a parent, as a CREATE TABLE, and the statements that make its indexes.
-fn heritage(pending: &Pending, create: &CreateTable, parent: &Table) -> SqlResult<(CreateTable, Vec<String>)> {
-    let is_partition = create.partition_of.is_some();
-    let like = Like {
-        table: (None, String::new()),
-        defaults: true,
-        identity: false,
-        generated: true,
-        constraints: true,
-        indexes: is_partition,
-        comments: false,
-        at: (0, 0),
-    };
-    let mut own = definition::of_table(&pending.catalog, parent, &like, &create.name.to_string());
-    let keys = parent.foreign_keys.iter().filter(|_| is_partition);
-    own.constraints.extend(keys.filter_map(|key| {
-        let referenced = pending.catalog.by_id(key.parent)?;
-        let key = ForeignKeyDescriptor { validated: true, ..key.clone() };
-        Some(format!("CONSTRAINT {} {}", quoted(&key.name), key.definition(parent, referenced, true)))
-    }));
-
-    let text = format!("CREATE TABLE parent ({})", own.elements().join(", "));
-    match parse_one(&text).map_err(SqlError::without_position)? {
-        Command::Sql(statement) => match Arc::unwrap_or_clone(statement) {
-            Statement::CreateTable(inherited) => Ok((inherited, own.after)),
-            other => Err(SqlError::internal(format!("{other} is no table"))),
-        },
-        _ => Err(SqlError::internal("a table was written out as another statement")),
-    }
-}
-
-fn written_out(pending: &Pending, create: &CreateTable, parents: &[Table]) -> SqlResult<Written> {
-    let (mut columns, mut constraints) = (Vec::<ColumnDef>::new(), Vec::<TableConstraint>::new());
-    let (mut after, mut notices) = (Vec::new(), Vec::new());
+/// The elements of a new table, merged with those of its parents. Also returns the notices.
+fn with_inherited(
+    catalog: &Arc<CatalogSnapshot>,
+    create: &CreateTable,
+    new: &RelationName,
+    parents: &[Table],
+) -> SqlResult<(definition::Definitions, Vec<SqlError>)> {
+    let (mut all, mut notices, is_partition) = (definition::Definitions::default(), Vec::new(), create.bound.is_some());
     for parent in parents {
-        let (inherited, indexes) = heritage(pending, create, parent)?;
-        after.extend(indexes);
+        let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
-            if merged(&mut columns, column, "inherited column")?.is_some() {
-                let name = folded(&column.name);
-                notices.push(notice(format!("merging multiple inherited definitions of column \"{name}\"")));
+            if merged(catalog, &mut all.columns, column, "inherited column")?.is_some() {
+                notices.push(notice(format!("merging multiple inherited definitions of column \"{}\"", column.name)));
             }
         }
-        let known =
-            |constraint: &TableConstraint| constraints.iter().any(|known| known.to_string() == constraint.to_string());
-        let stays =
-            |constraint: &TableConstraint| matches!(constraint, TableConstraint::Check(check) if check.no_inherit);
-        let new: Vec<TableConstraint> =
-            inherited.constraints.iter().filter(|new| !known(new) && !stays(new)).cloned().collect();
-        constraints.extend(new);
+        let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
+        inherited.constraints.retain(|new| !all.constraints.contains(new) && !stays(new));
+        all.constraints.extend(inherited.constraints);
+        all.indexes.extend(inherited.indexes);
+        if is_partition {
+            all.constraints.extend(definition::foreign_keys(catalog, parent));
+        }
     }
     for (said, column) in create.columns.iter().enumerate() {
-        let name = folded(&column.name);
-        if create.columns[..said].iter().any(|known| folded(&known.name) == name) {
+        let name = &column.name;
+        if create.columns[..said].iter().any(|known| known.name == *name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
             ));
         }
-        let at = merged(&mut columns, column, "column")?;
-        if create.partition_of.is_some() {
-            if at.is_none() {
-                let message = format!("column \"{name}\" does not exist");
-                return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message));
-            }
-            continue;
-        }
-        let Some(at) = at else { continue };
+        let Some(at) = merged(catalog, &mut all.columns, column, "column")?.filter(|_| !is_partition) else { continue };
         notices.push(match at == said {
             true => notice(format!("merging column \"{name}\" with inherited definition")),
             false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
                 .with_detail("User-specified column moved to the position of the inherited column."),
         });
     }
-    let of_columns =
-        create.columns.iter().flat_map(|column| &column.options).filter_map(|option| option.name.as_ref().map(folded));
-    for name in of_columns.chain(create.constraints.iter().filter_map(check_name)) {
-        if constraints.iter().any(|known| check_name(known).as_ref() == Some(&name)) {
-            notices.push(notice(format!("merging constraint \"{name}\" with inherited definition")));
-            columns.iter_mut().for_each(|column| {
-                column.options.retain(|option| option.name.as_ref().is_none_or(|own| folded(own) != name))
-            });
+    let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
+    for own in &create.constraints {
+        match check_name(own).filter(|name| inherited.contains(name)) {
+            Some(name) => notices.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
+            None => all.constraints.push(own.clone()),
         }
     }
-    let inherited = Vec::from_iter(constraints.iter().filter_map(check_name));
-    constraints.extend(
-        create.constraints.iter().filter(|own| check_name(own).is_none_or(|name| !inherited.contains(&name))).cloned(),
-    );
-    let create = CreateTable {
-        columns,
-        constraints,
-        inherits: None,
-        partition_of: None,
-        for_values: None,
-        partition_by: None,
-        ..create.clone()
-    };
-    Ok(Written { create, after, notices })
+    Ok((all, notices))
 }
 
-fn check_name(constraint: &TableConstraint) -> Option<String> {
-    match constraint {
-        TableConstraint::Check(check) => check.name.as_ref().map(folded),
-        _ => None,
-    }
+fn check_name(constraint: &Constraint) -> Option<&String> {
+    if let Constraint::Check(check) = constraint { check.name.as_ref() } else { None }
 }
 
 /// Adds a column, or what it says more to the one of its name that is there: then the place of that. 42804 for another type; `what` it is.
-fn merged(columns: &mut Vec<ColumnDef>, column: &ColumnDef, what: &str) -> SqlResult<Option<usize>> {
-    let name = folded(&column.name);
-    let Some(at) = columns.iter().position(|known| folded(&known.name) == name) else {
+fn merged(
+    catalog: &CatalogSnapshot,
+    columns: &mut Vec<ColumnDefinition>,
+    column: &ColumnDefinition,
+    what: &str,
+) -> SqlResult<Option<usize>> {
+    let name = &column.name;
+    let Some(at) = columns.iter().position(|known| known.name == *name) else {
         columns.push(column.clone());
         return Ok(None);
     };
     let known = &mut columns[at];
-    let types = [&known.data_type, &column.data_type].map(type_names::column_type);
-    let [known_type, new_type] = types;
-    let (known_type, new_type) = (known_type?, new_type?);
-    // Those of partitions have no type of their own.
-    if known_type != new_type && new_type.pg_type != PgType::Unknown {
-        let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
-            .with_detail(detail));
+    // The columns of a partition have no type of their own.
+    if let (Some(known_type), Some(new_type)) = (&known.type_name, &column.type_name) {
+        let (known_type, new_type) = (type_name::resolve(known_type, catalog)?, type_name::resolve(new_type, catalog)?);
+        if known_type != new_type {
+            let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
+                .with_detail(detail));
+        }
     }
     check_generation(known, column, what == "column")?;
-    let is_value = |option: &ColumnOption| matches!(option, ColumnOption::Default(_) | ColumnOption::Generated { .. });
-    if column.options.iter().any(|new| is_value(&new.option)) {
-        known.options.retain(|known| !is_value(&known.option));
-    }
-    let said: Vec<_> = known.options.iter().map(|known| known.option.clone()).collect();
-    known.options.extend(column.options.iter().filter(|new| !said.contains(&new.option)).cloned());
+    known.value = column.value.clone().or(known.value.take());
+    known.collation = column.collation.clone().or(known.collation.take());
+    known.not_null |= column.not_null;
     Ok(Some(at))
 }
 
 /// An inherited generated column keeps its expression. `is_own`: the table itself says `new`; otherwise another parent does.
-fn check_generation(known: &ColumnDef, new: &ColumnDef, is_own: bool) -> SqlResult<()> {
-    let value = |column: &ColumnDef| {
-        column.options.iter().find_map(|said| match &said.option {
-            ColumnOption::Generated { generation_expr: Some(expr), .. } => Some(Ok(expr.to_string())),
-            ColumnOption::Generated { .. } => Some(Err("identity")),
-            ColumnOption::Default(_) => Some(Err("default")),
-            _ => None,
+fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
+    let value = |column: &ColumnDefinition| {
+        column.value.as_ref().map(|value| match value {
+            ColumnValue::Generated(expr) => Ok(expr.clone()),
+            ColumnValue::Identity(_) => Err("identity"),
+            ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
         })
     };
-    let (name, invalid) = (folded(&new.name), |message| SqlError::new(SqlState("42611"), message));
+    let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
     Err(match (value(known), value(new), is_own) {
         (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression")),
         (Some(Ok(_)), Some(Err(what)), true) => {
@@ -314,26 +240,20 @@ pub fn check_keys(pending: &Pending, table: u32) -> SqlResult<()> {
     }
 }
 
-/// The statement said ON ONLY, which the parser does not know: `statement::parse` has it in a word of another database.
-fn is_only(create: &CreateIndex) -> bool {
-    create.r#async
-}
-
 /// The table and id of an index. 42P01.
-fn index_named(pending: &Pending, (schema, name): &TableName) -> SqlResult<(Table, Option<u32>)> {
-    let name = RelationName { schema: schema.clone(), name: name.clone() };
-    index::find(&pending.catalog, &name).ok_or_else(|| SqlError::undefined_table(&name.shown()))
+fn index_named(pending: &Pending, name: &RelationName) -> SqlResult<(Table, Option<u32>)> {
+    index::find(&pending.catalog, name).ok_or_else(|| SqlError::undefined_table(&name.shown()))
 }
 
 /// ALTER INDEX … ATTACH PARTITION: an index of a partition that is like one of its table belongs to that one anyway.
-pub fn attach_index(pending: &Pending, above: &TableName, own: &TableName) -> SqlResult<()> {
+pub fn attach_index(pending: &Pending, above: &RelationName, own: &RelationName) -> SqlResult<()> {
     let ((parent, above_id), (table, own_id)) = (index_named(pending, above)?, index_named(pending, own)?);
     let cannot = |state, detail: String| {
-        let message = format!("cannot attach index \"{}\" as a partition of index \"{}\"", own.1, above.1);
+        let message = format!("cannot attach index \"{}\" as a partition of index \"{}\"", own.name, above.name);
         Err(SqlError::new(state, message).with_detail(detail))
     };
     if pending.catalog.partitioned(table.id).is_none_or(|known| known.id != parent.id) {
-        let detail = format!("Index \"{}\" is not an index on any partition of table \"{}\".", own.1, parent.name);
+        let detail = format!("Index \"{}\" is not an index on any partition of table \"{}\".", own.name, parent.name);
         return cannot(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, detail);
     }
     let index = |table: &Table, id: Option<u32>| table.indexes.iter().find(|index| Some(index.id) == id).cloned();
@@ -356,7 +276,8 @@ pub async fn create_index(
     pending: &mut Pending,
     create: &CreateIndex,
 ) -> SqlResult<Option<SqlError>> {
-    let table = resolved(pending, &create.table_name).ok().filter(|table| table.family.partitioned_by.is_some());
+    let table =
+        pending.catalog.relation(&create.table).ok().cloned().filter(|table| table.family.partitioned_by.is_some());
     let Some(table) = table else { return index::create(gateway, pending, create, alone).await };
     if create.concurrently {
         let message = format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
@@ -367,13 +288,16 @@ pub async fn create_index(
         return Ok(exists);
     }
     check_keys(pending, table.id)?;
-    if is_only(create) {
+    if create.only {
         return Ok(None);
     }
     let below: Vec<Table> = pending.catalog.descendants(table.id).into_iter().skip(1).cloned().collect();
     for partition in below {
-        let name = [&partition.schema, &partition.name].map(|name| Ident::with_quote('"', name.as_str()));
-        let own = CreateIndex { name: None, table_name: ObjectName::from(name.to_vec()), ..create.clone() };
+        let own = CreateIndex {
+            name: None,
+            table: RelationName::qualified(&partition.schema, &partition.name),
+            ..create.clone()
+        };
         index::create(gateway, pending, &own, alone).await?;
     }
     Ok(None)
@@ -548,8 +472,8 @@ pub async fn attach(
             let member = now(pending);
             index::add(place.gateway, pending, &member, unique, place.alone).await?;
         }
-        let name = format!("{}.{}", quoted(&member.schema), quoted(&member.name));
-        let (mut wanted, own) = (definition::indexes(table, &name), definition::indexes(&member, &name));
+        let name = RelationName::qualified(&member.schema, &member.name);
+        let (mut wanted, own) = (definition::indexes(table, &name)?, definition::indexes(&member, &name)?);
         wanted.retain(|statement| !own.contains(statement));
         create_indexes(place, pending, &wanted).await?;
         check_keys(pending, member.id)?;

@@ -9,88 +9,18 @@ use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
-    foreign_key::{Action, Deferral},
-    name::{RelationName, folded},
-    system::oids,
     types::PgType,
 };
-use sqlparser::ast::{
-    ConstraintCharacteristics, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint, Ident,
-    ReferentialAction,
-};
+use pg::ddl::ForeignKeyClause;
 
 use super::{Pending, constraint::Alone, index::joined, validate};
 use crate::gateway::Gateway;
-
-/// A FOREIGN KEY as it was said.
-#[derive(Clone, Debug)]
-pub struct Said {
-    name: Option<String>,
-    columns: Vec<String>,
-    parent: RelationName,
-    referenced: Vec<String>,
-    match_full: bool,
-    on_update: Action,
-    on_delete: Action,
-    set_on_delete: Vec<String>,
-    deferral: Deferral,
-}
-
-/// Reads one; `column` and `name` are of the column whose definition it stands in.
-pub fn read(key: &ForeignKeyConstraint, column: Option<&str>, name: Option<String>) -> SqlResult<Said> {
-    let match_full = match key.match_kind {
-        Some(ConstraintReferenceMatchKind::Full) => true,
-        Some(ConstraintReferenceMatchKind::Partial) => {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "MATCH PARTIAL not yet implemented"));
-        }
-        Some(ConstraintReferenceMatchKind::Simple) | None => false,
-    };
-    let names = |idents: &[Ident]| idents.iter().map(folded).collect::<Vec<_>>();
-    Ok(Said {
-        name: name.or_else(|| key.name.as_ref().map(folded)),
-        columns: column.map_or_else(|| names(&key.columns), |column| vec![column.to_owned()]),
-        parent: RelationName::new(&key.foreign_table)?,
-        referenced: names(&key.referred_columns),
-        match_full,
-        on_update: action(key.on_update),
-        on_delete: action(key.on_delete),
-        // See `statement::respelled`.
-        set_on_delete: key.index_name.iter().flat_map(|list| oids::split_list(&list.value)).collect(),
-        deferral: deferral(key.characteristics.as_ref())?,
-    })
-}
-
-fn action(said: Option<ReferentialAction>) -> Action {
-    match said {
-        None | Some(ReferentialAction::NoAction) => Action::NoAction,
-        Some(ReferentialAction::Restrict) => Action::Restrict,
-        Some(ReferentialAction::Cascade) => Action::Cascade,
-        Some(ReferentialAction::SetNull) => Action::SetNull,
-        Some(ReferentialAction::SetDefault) => Action::SetDefault,
-    }
-}
-
-/// 42601 for one that is deferred and not deferrable.
-pub fn deferral(said: Option<&ConstraintCharacteristics>) -> SqlResult<Deferral> {
-    let Some(said) = said else { return Ok(Deferral::Never) };
-    if said.enforced.is_some() {
-        return Err(SqlError::unsupported("ENFORCED"));
-    }
-    match (said.deferrable, said.initially) {
-        (Some(false), Some(DeferrableInitial::Deferred)) => {
-            Err(SqlError::syntax("constraint declared INITIALLY DEFERRED must be DEFERRABLE"))
-        }
-        (Some(true) | None, Some(DeferrableInitial::Deferred)) => Ok(Deferral::Deferred),
-        (Some(true), _) => Ok(Deferral::Immediate),
-        (Some(false) | None, _) => Ok(Deferral::Never),
-    }
-}
 
 /// The table a constraint of `child` references: itself, or one of the catalog. 42P01 when there is none.
 fn parent_of<'a>(
     catalog: &'a CatalogSnapshot,
     child: &'a TableDescriptor,
-    said: &Said,
+    said: &ForeignKeyClause,
 ) -> SqlResult<&'a TableDescriptor> {
     let schema = said.parent.schema.as_deref();
     if said.parent.name == child.name && schema.is_none_or(|schema| schema == child.schema) {
@@ -103,7 +33,7 @@ fn parent_of<'a>(
 pub fn described(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
-    said: &Said,
+    said: &ForeignKeyClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<ForeignKeyDescriptor> {
@@ -157,7 +87,7 @@ pub fn described(
     })
 }
 
-fn set_on_delete(child: &TableDescriptor, said: &Said) -> SqlResult<Vec<usize>> {
+fn set_on_delete(child: &TableDescriptor, said: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
     positions(child, &said.set_on_delete)?;
     if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
         let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
@@ -261,7 +191,7 @@ pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
     child: &Table,
-    said: &Said,
+    said: &ForeignKeyClause,
     (unchecked, alone): (bool, &Alone),
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;

@@ -4,62 +4,51 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::Topic,
     error::{Severity, SqlError, SqlResult, SqlState},
-    expression::{columns_of, parsed},
-    name::folded,
 };
-use sqlparser::ast::{
-    AlterColumnOperation, AlterTableOperation, ColumnDef, ColumnOption, ColumnOptionDef, DataType, Ident,
-    TableConstraint,
-};
+use pg::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 
-use super::{Pending, foreign_key};
+use super::{Pending, definition, foreign_key};
 
 fn refused(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
 }
 
 /// 42P16 for a change that a table may only follow: of a column or constraint that it has from a parent.
-pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterTableOperation) -> SqlResult<()> {
+pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) -> SqlResult<()> {
     let parents = || table.family.parents.iter().filter_map(|id| catalog.by_id(*id));
-    let inherited = |name: &Ident| parents().any(|parent| parent.position(&folded(name)).is_some());
-    let not_null = |name: &Ident| {
-        let column = |parent: &Table| parent.position(&folded(name)).map(|at| !parent.columns[at].nullable);
+    let inherited = |name: &str| parents().any(|parent| parent.position(name).is_some());
+    let not_null = |name: &str| {
+        let column = |parent: &Table| parent.position(name).map(|at| !parent.columns[at].nullable);
         parents().any(|parent| column(parent) == Some(true))
     };
-    let key = table.family.partitioned_by.as_deref().and_then(parsed).map(|key| columns_of(&key)).unwrap_or_default();
-    let column = |verb: &str, name: &Ident| match folded(name) {
-        folded if inherited(name) => Err(refused(format!("cannot {verb} inherited column \"{folded}\""))),
-        name if verb != "rename" && key.contains(&name) => Err(refused(format!(
+    let key = table.family.partitioned_by.as_deref().map(|key| table.read_by(key)).unwrap_or_default();
+    let column = |verb: &str, name: &str| match table.position(name) {
+        _ if inherited(name) => Err(refused(format!("cannot {verb} inherited column \"{name}\""))),
+        Some(at) if verb != "rename" && key.contains(&at) => Err(refused(format!(
             "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
             table.name
         ))),
         _ => Ok(()),
     };
-    let is_inherited = |name: String| {
+    let is_inherited = |name: &str| {
         parents().flat_map(|parent| &parent.checks).any(|check| check.name == name && !check.no_inherit)
             || table.foreign_keys.iter().any(|key| key.name == name && catalog.inherited_key(table, key).is_some())
     };
     match operation {
-        AlterTableOperation::AddColumn { .. } if table.family.partition.is_some() => {
+        AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
             Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot add column to a partition"))
         }
-        AlterTableOperation::RenameConstraint { old_name, .. } if is_inherited(folded(old_name)) => {
-            Err(refused(format!("cannot rename inherited constraint \"{}\"", folded(old_name))))
+        AlterAction::RenameConstraint { old, .. } if is_inherited(old) => {
+            Err(refused(format!("cannot rename inherited constraint \"{old}\"")))
         }
-        AlterTableOperation::DropColumn { column_names, .. } => {
-            column_names.iter().try_for_each(|name| column("drop", name))
+        AlterAction::DropColumn { name, .. } => column("drop", name),
+        AlterAction::RenameColumn { old, .. } => column("rename", old),
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => column("alter", name),
+        AlterAction::AlterColumn(name, ColumnAction::DropNotNull) if not_null(name) => {
+            Err(refused(format!("column \"{name}\" is marked NOT NULL in parent table")))
         }
-        AlterTableOperation::RenameColumn { old_column_name, .. } => column("rename", old_column_name),
-        AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { .. } } => {
-            column("alter", column_name)
-        }
-        AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::DropNotNull }
-            if not_null(column_name) =>
-        {
-            Err(refused(format!("column \"{}\" is marked NOT NULL in parent table", folded(column_name))))
-        }
-        AlterTableOperation::DropConstraint { name, .. } if is_inherited(folded(name)) => {
-            let (name, table) = (folded(name), &table.name);
+        AlterAction::DropConstraint { name, .. } if is_inherited(name) => {
+            let table = &table.name;
             Err(refused(format!("cannot drop inherited constraint \"{name}\" of relation \"{table}\"")))
         }
         _ => Ok(()),
@@ -67,32 +56,32 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterTableOpe
 }
 
 /// 42P16 for ALTER TABLE ONLY with a change that the table's heirs have to follow.
-pub fn check_only(table: &TableDescriptor, operation: &AlterTableOperation) -> SqlResult<()> {
+pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
     Err(refused(match operation {
         _ if table.family.children.is_empty() => return Ok(()),
-        AlterTableOperation::AddColumn { .. } => "column must be added to child tables too".to_owned(),
-        AlterTableOperation::AddConstraint { constraint: TableConstraint::Check(check), .. } if !check.no_inherit => {
+        AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
+        AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
             "constraint must be added to child tables too".to_owned()
         }
-        AlterTableOperation::AddConstraint { constraint: TableConstraint::ForeignKey(key), .. } if is_partitioned => {
+        AlterAction::AddConstraint { constraint: Constraint::ForeignKey(key), .. } if is_partitioned => {
             format!(
                 "cannot use ONLY for foreign key on partitioned table \"{}\" referencing relation \"{}\"",
-                table.name, key.foreign_table
+                table.name, key.parent.name
             )
         }
-        AlterTableOperation::RenameColumn { old_column_name: name, .. } => {
-            format!("inherited column \"{}\" must be renamed in child tables too", folded(name))
+        AlterAction::RenameColumn { old: name, .. } => {
+            format!("inherited column \"{name}\" must be renamed in child tables too")
         }
-        AlterTableOperation::AlterColumn { column_name: name, op: AlterColumnOperation::SetDataType { .. } } => {
-            format!("type of inherited column \"{}\" must be changed in child tables too", folded(name))
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => {
+            format!("type of inherited column \"{name}\" must be changed in child tables too")
         }
-        AlterTableOperation::RenameConstraint { old_name: name, .. }
-            if table.checks.iter().any(|check| check.name == folded(name) && !check.no_inherit) =>
+        AlterAction::RenameConstraint { old: name, .. }
+            if table.checks.iter().any(|check| check.name == *name && !check.no_inherit) =>
         {
-            format!("inherited constraint \"{}\" must be renamed in child tables too", folded(name))
+            format!("inherited constraint \"{name}\" must be renamed in child tables too")
         }
-        AlterTableOperation::DropColumn { .. } if is_partitioned => {
+        AlterAction::DropColumn { .. } if is_partitioned => {
             "cannot drop column from only the partitioned table when partitions exist".to_owned()
         }
         _ => return Ok(()),
@@ -102,76 +91,74 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterTableOperation) -> S
 /// What a change of a table is for one that has its columns; `None` when it does not follow. `before` and `now` are the changed table.
 pub fn followed(
     catalog: &CatalogSnapshot,
-    operation: &AlterTableOperation,
+    operation: &AlterAction,
     (before, now): (&TableDescriptor, &TableDescriptor),
     heir: &TableDescriptor,
-) -> SqlResult<Option<AlterTableOperation>> {
-    use AlterTableOperation::{
+) -> SqlResult<Option<AlterAction>> {
+    use AlterAction::{
         AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
         ValidateConstraint,
     };
+    use ColumnAction::{DropDefault, DropNotNull, SetDefault, SetNotNull, SetType};
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
-        AddColumn { column_def, .. } => inherited_column(catalog, column_def, (before, now), heir)?.map(|column_def| {
-            AddColumn { column_keyword: true, if_not_exists: false, column_def, column_position: None }
+        AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {
+            column,
+            constraints: Vec::new(),
+            if_not_exists: false,
         }),
-        DropColumn { column_names, .. } => {
-            let goes = |name: String| {
-                let is_local = |at: usize| heir.annotation(Topic::LocalColumn, heir.columns[at].id).is_some();
-                catalog.parents_with_column(heir, &name) == 0
-                    && heir.position(&name).is_some_and(|at| is_partitioned || !is_local(at))
-            };
-            column_names.iter().map(folded).any(goes).then(|| operation.clone())
+        DropColumn { name, .. } => {
+            let is_local = |at: usize| heir.annotation(Topic::LocalColumn, heir.columns[at].id).is_some();
+            let goes = before.position(name).is_some()
+                && catalog.parents_with_column(heir, name) == 0
+                && heir.position(name).is_some_and(|at| is_partitioned || !is_local(at));
+            goes.then(|| operation.clone())
         }
-        DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, &folded(name)) => None,
-        AlterColumn { op: AlterColumnOperation::AddGenerated { .. }, .. } => None,
-        AddConstraint { constraint: TableConstraint::Check(check), .. } if check.no_inherit => None,
-        AlterColumn { .. } | RenameColumn { .. } => Some(operation.clone()),
-        AddConstraint { constraint: TableConstraint::Check(check), not_valid } => {
-            let is_new = |name: &&String| !before.checks.iter().any(|known| known.name == **name);
-            let name = now.checks.iter().map(|check| &check.name).find(is_new);
-            let name = name.filter(|name| !heir.checks.iter().any(|known| known.name == **name));
-            let mut check = check.clone();
-            name.map(|name| {
-                check.name = Some(Ident::with_quote('"', name));
-                AddConstraint { constraint: TableConstraint::Check(check), not_valid: *not_valid }
-            })
+        AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault | SetNotNull | DropNotNull)
+        | RenameColumn { .. } => Some(operation.clone()),
+        AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), (before, now), heir)
+            .map(|constraint| AddConstraint { constraint, not_valid: *not_valid }),
+        DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, name) => None,
+        DropConstraint { name, cascade, .. } => {
+            own_name(before, name, heir).map(|name| DropConstraint { name, if_exists: true, cascade: *cascade })
         }
-        AddConstraint { constraint, not_valid } if is_partitioned => {
-            let mut constraint = constraint.clone();
-            match &mut constraint {
-                TableConstraint::PrimaryKey(_) if heir.primary_key.is_some() && key_names(heir).eq(key_names(now)) => {
-                    return Ok(None);
-                }
-                TableConstraint::PrimaryKey(key) => key.name = None,
-                TableConstraint::Unique(unique) => unique.name = None,
-                TableConstraint::ForeignKey(key) => {
-                    let Some(new) = now.foreign_keys.last() else { return Ok(None) };
-                    let is_like = |table: &TableDescriptor| {
-                        table.foreign_keys.iter().filter(|own| own.is_like((table, now), new)).count()
-                    };
-                    if is_like(heir) >= is_like(now) {
-                        return Ok(None);
-                    }
-                    key.name = (!heir.has_constraint(&new.name)).then(|| Ident::with_quote('"', &new.name));
-                }
-                _ => {}
-            }
-            Some(AddConstraint { constraint, not_valid: *not_valid })
-        }
-        DropConstraint { name, drop_behavior, .. } => own_name(before, &folded(name), heir).map(|name| {
-            DropConstraint { if_exists: true, name: Ident::with_quote('"', name), drop_behavior: *drop_behavior }
-        }),
-        RenameConstraint { old_name, .. }
-            if before.checks.iter().any(|check| check.name == folded(old_name) && !check.no_inherit) =>
-        {
+        RenameConstraint { old, .. } if before.checks.iter().any(|check| check.name == *old && !check.no_inherit) => {
             Some(operation.clone())
         }
-        ValidateConstraint { name } => {
-            own_name(before, &folded(name), heir).map(|name| ValidateConstraint { name: Ident::with_quote('"', name) })
-        }
+        ValidateConstraint(name) => own_name(before, name, heir).map(ValidateConstraint),
         _ => None,
     })
+}
+
+/// A new constraint as an heir gets it; `None` when the heir does not inherit it, or has it already.
+fn inherited_constraint(
+    mut constraint: Constraint,
+    (before, now): (&TableDescriptor, &TableDescriptor),
+    heir: &TableDescriptor,
+) -> Option<Constraint> {
+    let lacks = |table: &TableDescriptor, name: &str| table.checks.iter().all(|known| known.name != name);
+    match &mut constraint {
+        Constraint::Check(check) => {
+            let new = now.checks.iter().find(|new| lacks(before, &new.name));
+            check.name = Some(new.filter(|new| !new.no_inherit && lacks(heir, &new.name))?.name.clone());
+        }
+        _ if now.family.partitioned_by.is_none() => return None,
+        Constraint::Key(key) if key.primary && heir.primary_key.is_some() && key_names(heir).eq(key_names(now)) => {
+            return None;
+        }
+        Constraint::Key(key) => key.name = None,
+        Constraint::ForeignKey(key) => {
+            let new = now.foreign_keys.last()?;
+            let alike = |table: &TableDescriptor| {
+                table.foreign_keys.iter().filter(|own| own.is_like((table, now), new)).count()
+            };
+            if alike(heir) >= alike(now) {
+                return None;
+            }
+            key.name = (!heir.has_constraint(&new.name)).then(|| new.name.clone());
+        }
+    }
+    Some(constraint)
 }
 
 fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
@@ -198,13 +185,12 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
 /// A new column as an heir gets it; `None` when the heir has one of that name.
 fn inherited_column(
     catalog: &CatalogSnapshot,
-    said: &ColumnDef,
-    (before, now): (&TableDescriptor, &TableDescriptor),
+    name: &str,
+    now: &TableDescriptor,
     heir: &TableDescriptor,
-) -> SqlResult<Option<ColumnDef>> {
-    let name = folded(&said.name);
-    let Some(new) = now.position(&name).map(|at| &now.columns[at]) else { return Ok(None) };
-    if let Some(at) = heir.position(&name) {
+) -> SqlResult<Option<ColumnDefinition>> {
+    let Some(new) = now.position(name).map(|at| &now.columns[at]) else { return Ok(None) };
+    if let Some(at) = heir.position(name) {
         let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
         return if heir.columns[at].column_type == new.column_type {
             Ok(None)
@@ -215,33 +201,7 @@ fn inherited_column(
     if new.identity.is_some() {
         return Err(refused("cannot recursively add identity column to table that has child tables".to_owned()));
     }
-    let mut column = said.clone();
-    let mut checks = Vec::from_iter(now.checks.iter().filter(|check| !before.checks.contains(check)));
-    checks.sort_by_key(|check| check.id);
-    for (said, check) in
-        column.options.iter_mut().filter(|said| matches!(said.option, ColumnOption::Check(_))).zip(checks)
-    {
-        said.name = Some(Ident::with_quote('"', &check.name));
-    }
-    column.options.retain(|said| match &said.option {
-        ColumnOption::Check(check) => !check.no_inherit,
-        ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) => {
-            now.family.partitioned_by.is_some()
-        }
-        ColumnOption::Default(_) => new.sequence.is_none(),
-        _ => true,
-    });
-    // All heirs draw from the parent's sequence.
-    let sequence = new.sequence.and_then(|id| catalog.sequence(id));
-    let drawn =
-        sequence.map(|from| format!("{}.{}", pg::quoted(&from.schema), pg::quoted(&from.name)).replace('\'', "''"));
-    let default = drawn.and_then(|name| parsed(&format!("nextval('{name}'::regclass)"))).map(ColumnOption::Default);
-    if default.is_some() {
-        column.data_type = DataType::Custom(vec![Ident::new(new.column_type.pg_type.row().name)].into(), Vec::new());
-    }
-    let options = default.into_iter().chain((!new.nullable).then_some(ColumnOption::NotNull));
-    column.options.extend(options.map(|option| ColumnOptionDef { name: None, option }));
-    Ok(Some(column))
+    definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
 }
 
 /// A table defines a check itself, or has it from another parent.
@@ -267,10 +227,10 @@ pub fn keep_local(pending: &mut Pending, table: &Table, columns: &[String], chec
 }
 
 /// The children of a table define a column or a check themselves, once ALTER TABLE ONLY drops it.
-pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &AlterTableOperation) {
+pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &AlterAction) {
     let (columns, checks) = match operation {
-        AlterTableOperation::DropColumn { column_names, .. } => (column_names.iter().map(folded).collect(), Vec::new()),
-        AlterTableOperation::DropConstraint { name, .. } => (Vec::new(), vec![folded(name)]),
+        AlterAction::DropColumn { name, .. } => (vec![name.clone()], Vec::new()),
+        AlterAction::DropConstraint { name, .. } => (Vec::new(), vec![name.clone()]),
         _ => return,
     };
     let children = Vec::from_iter(table.family.children.iter().filter_map(|id| pending.catalog.by_id(*id).cloned()));
@@ -283,20 +243,20 @@ pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &Alter
 pub fn merge(
     pending: &mut Pending,
     before: &CatalogSnapshot,
-    operation: &AlterTableOperation,
+    operation: &AlterAction,
     heir: &Table,
 ) -> Option<SqlError> {
     let message = match operation {
-        AlterTableOperation::AddColumn { column_def, .. } => {
-            let name = folded(&column_def.name);
-            heir.position(&name).filter(|_| before.parents_with_column(heir, &name) == 0)?;
-            keep_local(pending, heir, std::slice::from_ref(&name), &[]);
+        AlterAction::AddColumn { column, .. } => {
+            let name = &column.name;
+            heir.position(name).filter(|_| before.parents_with_column(heir, name) == 0)?;
+            keep_local(pending, heir, std::slice::from_ref(name), &[]);
             format!("merging definition of column \"{name}\" for child \"{}\"", heir.name)
         }
-        AlterTableOperation::AddConstraint { constraint: TableConstraint::Check(check), .. } if !check.no_inherit => {
-            let name = folded(check.name.as_ref()?);
-            heir.checks.iter().find(|own| own.name == name).filter(|_| before.parents_with_check(heir, &name) == 0)?;
-            keep_local(pending, heir, &[], std::slice::from_ref(&name));
+        AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
+            let name = check.name.as_ref()?;
+            heir.checks.iter().find(|own| own.name == *name).filter(|_| before.parents_with_check(heir, name) == 0)?;
+            keep_local(pending, heir, &[], std::slice::from_ref(name));
             format!("merging constraint \"{name}\" with inherited definition")
         }
         _ => return None,

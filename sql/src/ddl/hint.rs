@@ -4,11 +4,9 @@ use catalog::{
     TableDescriptor,
     annotation::{Topic, WHOLE},
     error::{SqlError, SqlResult, SqlState},
-    name::{RelationName, folded},
     system::{oids, opclasses},
 };
-use pg::alter_table::{Hint, Parameter};
-use sqlparser::ast::{BinaryOperator, CreateIndex, CreateTableOptions, Expr, SqlOption};
+use pg::ddl::{CreateIndex, Hint, Parameter};
 
 /// Beside those that begin with `autovacuum_` (manual, CREATE TABLE).
 const TABLE_PARAMETERS: [&str; 7] = [
@@ -38,13 +36,25 @@ fn invalid(message: String) -> SqlError {
 }
 
 /// Sets and resets storage parameters of the table or of an index. 22023 for an unknown parameter.
-fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
-    let mut all = Vec::from_iter(table.annotations(Topic::Parameters, part).map(str::to_owned));
+pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
+    let all =
+        with_parameters(table.annotations(Topic::Parameters, part).map(str::to_owned).collect(), said, part == WHOLE)?;
+    table.annotate(Topic::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
+    Ok(())
+}
+
+/// 22023 for an unknown storage parameter of a constraint's index. The catalog does not keep these parameters.
+pub fn check_index_parameters(said: &[Parameter]) -> SqlResult<()> {
+    with_parameters(Vec::new(), said, false).map(drop)
+}
+
+/// A list of `name=value` after SET and RESET.
+fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> SqlResult<Vec<String>> {
     for (name, value) in said {
         all.retain(|known| known.split('=').next() != Some(name));
-        let is_known = match part {
-            WHOLE => name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name.as_str()),
-            _ => INDEX_PARAMETERS.contains(&name.as_str()),
+        let is_known = match of_table {
+            true => name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name.as_str()),
+            false => INDEX_PARAMETERS.contains(&name.as_str()),
         };
         match (name.as_str(), value) {
             (_, None) => {}
@@ -64,35 +74,13 @@ fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) ->
             (_, Some(value)) => return Err(invalid(format!("invalid value for option \"{name}\": {value}"))),
         }
     }
-    table.annotate(Topic::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
-    Ok(())
-}
-
-fn value(said: &Expr) -> Option<String> {
-    Some(said.to_string().trim_matches('\'').to_lowercase())
-}
-
-/// Keeps the clause WITH of CREATE TABLE.
-pub fn of_new_table(table: &mut TableDescriptor, options: &CreateTableOptions) -> SqlResult<()> {
-    let parameter = |option: &SqlOption| match option {
-        SqlOption::KeyValue { key, value: said } => Ok((folded(key), value(said))),
-        _ => Err(SqlError::unsupported("this table option")),
-    };
-    match options {
-        CreateTableOptions::None => Ok(()),
-        CreateTableOptions::With(options) => {
-            set_parameters(table, WHOLE, &options.iter().map(parameter).collect::<SqlResult<Vec<_>>>()?)
-        }
-        other if other.to_string().eq_ignore_ascii_case("tablespace pg_default") => Ok(()),
-        other => Err(SqlError::unsupported(format!("the table option {other}"))),
-    }
+    Ok(all)
 }
 
 /// Keeps the operator classes and the clause WITH of CREATE INDEX, for the table's newest plain index.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
-    let classes =
-        create.columns.iter().map(|column| Some(RelationName::new(column.operator_class.as_ref()?).ok()?.name));
+    let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));
     let classes =
         Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
     table.annotate(
@@ -100,11 +88,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
         id,
         classes.iter().any(|class| !class.is_empty()).then(|| classes.join(",")),
     );
-    let parameter = |option: &Expr| match option {
-        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => (left.to_string().to_lowercase(), value(right)),
-        name => (name.to_string().to_lowercase(), Some("true".to_owned())),
-    };
-    set_parameters(table, id, &Vec::from_iter(create.with.iter().map(parameter)))
+    set_parameters(table, id, &create.parameters)
 }
 
 /// Keeps an action of ALTER TABLE or ALTER INDEX. `relation` is the name of the table or of the index.

@@ -24,15 +24,12 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     journal::Version,
-    name::{RelationName, folded},
+    name::RelationName,
     store,
 };
 use futures::FutureExt;
 use kv::{CommitOptions, Floor};
-use sqlparser::ast::{
-    CreateIndex, Expr, Ident, IndexColumn as IndexColumnAst, IndexType, KeyOrIndexDisplay, NullsDistinctOption,
-    OrderBySort, UniqueConstraint,
-};
+use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 
 use super::{Pending, constraint::Alone, fill, foreign_key, special_index, validate};
 use crate::{codec::IndexCodec, gateway::Gateway, table_locks::Ask};
@@ -58,41 +55,33 @@ pub struct Unique {
     pub primary: bool,
 }
 
-/// Reads a table's UNIQUE constraint.
-pub fn read_unique(unique: &UniqueConstraint, columns: &[ColumnDescriptor]) -> SqlResult<Unique> {
-    if unique.index_name.is_some() || unique.index_type.is_some() || !unique.index_options.is_empty() {
-        return Err(SqlError::syntax("syntax error in UNIQUE"));
+/// Finds the columns of a UNIQUE or PRIMARY KEY constraint. 42703, 42701 for a column that is named twice, 54011 for too many.
+pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Unique> {
+    let found = positions(&key.columns, columns, "named in key")?;
+    if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
+        let kind = if key.primary { "primary key" } else { "unique" };
+        let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
-    if !matches!(unique.index_type_display, KeyOrIndexDisplay::None) {
-        return Err(SqlError::syntax("syntax error in UNIQUE"));
-    }
-    let deferral = foreign_key::deferral(unique.characteristics.as_ref())?;
-    let named = unique.columns.iter().map(|column| plain(column).map(|(name, _)| name));
-    let names = named.collect::<SqlResult<Vec<String>>>()?;
+    super::hint::check_index_parameters(&key.parameters)?;
     Ok(Unique {
-        name: unique.name.as_ref().map(folded),
-        columns: positions(&names, columns, "named in key")?,
-        included: included(&unique.include, columns)?,
-        nulls_distinct: unique.nulls_distinct != NullsDistinctOption::NotDistinct,
-        deferral,
-        primary: false,
+        name: key.name.clone(),
+        columns: found,
+        included: included(&key.included, columns)?,
+        nulls_distinct: !key.nulls_not_distinct,
+        deferral: key.deferral,
+        primary: key.primary,
     })
 }
 
-/// A column's name and its options; 0A000 for an expression.
-fn plain(column: &IndexColumnAst) -> SqlResult<(String, &IndexColumnAst)> {
-    // Those of btree order as the types themselves do: text goes by its bytes.
-    let class = column.operator_class.as_ref().map(ToString::to_string);
-    if let Some(class) = class.filter(|class| !class.ends_with("_ops")) {
-        let message = format!("operator class \"{class}\" does not exist for access method \"btree\"");
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-    }
-    if let Some(OrderBySort::Using(_)) = column.column.options.sort {
-        return Err(SqlError::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"USING\""));
-    }
-    match &column.column.expr {
-        Expr::Identifier(name) => Ok((folded(name), column)),
-        _ => Err(SqlError::unsupported("an index on an expression")),
+/// The column of a plain index's key. The operator classes of btree order as the types themselves do.
+fn plain(key: &IndexKey) -> SqlResult<String> {
+    match &key.class {
+        Some(class) if !class.name.ends_with("_ops") => {
+            let message = format!("operator class \"{}\" does not exist for access method \"btree\"", class.shown());
+            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+        }
+        _ => key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression")),
     }
 }
 
@@ -112,22 +101,16 @@ fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlRe
         super::column::indexable(&columns[at])?;
         found.push(at);
     }
-    if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
-        let message = format!("column \"{}\" appears twice in unique constraint", names[twice]);
-        if why.contains("key") {
-            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
-        }
-    }
     Ok(found)
 }
 
 /// Positions of the columns of INCLUDE. 42703.
-fn included(names: &[Ident], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
-    let position = |name: String| {
-        let at = columns.iter().position(|column| column.name == name && !column.hidden);
+fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
+    let position = |name: &String| {
+        let at = columns.iter().position(|column| column.name == *name && !column.hidden);
         at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
     };
-    names.iter().map(folded).map(position).collect()
+    names.iter().map(position).collect()
 }
 
 /// The columns' names in one, for the name of an index.
@@ -203,11 +186,16 @@ pub async fn create(
         let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
-    let name = RelationName::new(&create.table_name)?;
-    let table = pending.catalog.resolve(name.schema.as_deref(), &name.name)?.clone();
+    let table = pending.catalog.relation(&create.table)?.clone();
+    let tuned = create.keys.iter().find(|key| create.method == "btree" && !key.class_parameters.is_empty());
+    if let Some(class) = tuned.and_then(|key| key.class.as_ref()) {
+        return Err(SqlError::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("operator class {} has no options", class.name),
+        ));
+    }
     if special_index::is_special(create, &table) {
-        let taken = create.name.as_ref().map(RelationName::new).transpose()?.map(|name| name.name);
-        let taken = taken.filter(|name| pending.catalog.has_relation(&table.schema, name));
+        let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
         return match taken {
             Some(name) if create.if_not_exists => {
                 let message = format!("relation \"{name}\" already exists, skipping");
@@ -220,7 +208,7 @@ pub async fn create(
             }
         };
     }
-    check_clauses(create)?;
+
     let mut index = described(&pending.catalog, &table, create)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
         let duplicate = store::duplicate_relation(&index.name);
@@ -247,30 +235,18 @@ pub async fn create(
     Ok(None)
 }
 
-fn check_clauses(create: &CreateIndex) -> SqlResult<()> {
-    let waits = [(!create.index_options.is_empty() || !create.alter_options.is_empty(), "this option of an index")];
-    if let Some((_, feature)) = waits.into_iter().find(|(said, _)| *said) {
-        return Err(SqlError::unsupported(feature));
-    }
-    match &create.using {
-        None | Some(IndexType::BTree) => Ok(()),
-        Some(other) => Err(SqlError::unsupported(format!("an index of type {}", other.to_string().to_lowercase()))),
-    }
-}
-
 /// The index that a CREATE INDEX describes, without its id.
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<IndexDescriptor> {
-    let said = create.columns.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
-    let names: Vec<String> = said.iter().map(|(name, _)| name.clone()).collect();
+    let names = create.keys.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
     let positions = positions(&names, &table.columns, "")?;
-    let column = |(at, (_, column)): (&usize, &(String, &IndexColumnAst))| {
-        let options = &column.column.options;
-        let descending = options.sort == Some(OrderBySort::Desc);
-        IndexColumn { at: *at, descending, nulls_first: options.nulls_first.unwrap_or(descending) }
+    let column = |(at, key): (&usize, &IndexKey)| IndexColumn {
+        at: *at,
+        descending: key.descending,
+        nulls_first: key.nulls_first,
     };
-    let included = included(&create.include, &table.columns)?;
+    let included = included(&create.included, &table.columns)?;
     let name = match &create.name {
-        Some(name) => RelationName::new(name)?.name,
+        Some(name) => name.clone(),
         None => {
             let all = [positions.as_slice(), &included].concat();
             catalog.free_name(&table.schema, [&table.name, &joined(table, &all)], "idx", &[])
@@ -279,10 +255,10 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     Ok(IndexDescriptor {
         id: 0,
         name,
-        columns: positions.iter().zip(&said).map(column).collect(),
+        columns: positions.iter().zip(&create.keys).map(column).collect(),
         included,
         unique: create.unique,
-        nulls_distinct: create.nulls_distinct.unwrap_or(true),
+        nulls_distinct: !create.nulls_not_distinct,
         constraint: false,
         primary: false,
         deferral: Deferral::Never,
@@ -379,7 +355,7 @@ pub async fn build_concurrently(
         set_state(table, index, false, true);
     };
     alone.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
-    let label = Bytes::from(create.to_string());
+    let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
     let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
     let ask = Ask { wait: true, timeout: alone.lock_timeout, label };
     let filled = alone.guard.run(async {

@@ -2,39 +2,31 @@
 //!
 //! Names that mean nothing lock nothing: the statement itself says so, or skips them.
 
-use sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, CascadeOption, ColumnOption, CreateTable, Expr, ObjectName,
-    Statement, TableConstraint,
-};
-
 use catalog::{
-    CatalogSnapshot, Entity, Table, TableDescriptor,
-    access::Securable,
-    acl,
-    dependency::Closure,
-    name::{RelationName, folded},
+    CatalogSnapshot, Entity, Table, TableDescriptor, access::Securable, acl, dependency::Closure, name::RelationName,
     table_locks::Mode,
 };
-use pg::{ObjectKind, TableAction, TableChange};
+use pg::{
+    ObjectKind,
+    ddl::{AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, ExpressionForm},
+};
 
-use super::{alter, drop::Request, family};
+use super::{alter, alter_table, drop::Request, family};
 
 /// Ids of tables and how they are locked, in the order of the statement.
-pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     match statement {
-        Statement::CreateTable(create) => locks.create_table(create),
-        Statement::CreateIndex(create) => {
+        Ddl::CreateTable(create) => locks.create_table(create),
+        Ddl::CreateIndex(create) => {
             let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-            locks.named(&create.table_name, mode);
+            locks.named(&create.table, mode);
         }
-        Statement::Truncate(truncate) => {
-            let cascade = matches!(truncate.cascade, Some(CascadeOption::Cascade));
-            truncate.table_names.iter().for_each(|target| locks.truncate(&target.name, cascade));
+        Ddl::Truncate(truncate) => {
+            truncate.tables.iter().for_each(|target| locks.truncate(&target.name, truncate.cascade));
         }
-        Statement::AlterTable(alter) => locks.alter(alter),
-
-        _ => {}
+        Ddl::AlterTable(alter) => locks.alter(alter),
+        Ddl::CreateSequence(_) | Ddl::AlterSequence(_) | Ddl::DropCollation { .. } => {}
     }
     locks.found
 }
@@ -42,43 +34,15 @@ pub fn of(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> 
 /// The table of a statement that may copy rows while others write them: one ALTER COLUMN TYPE of a table without heirs.
 ///
 /// The copy finds rows again by their keys, so a key column may only be cast. A NOT VALID check would refuse old rows that change.
-pub fn online(statement: &Statement, catalog: &CatalogSnapshot) -> Option<u32> {
-    let Statement::AlterTable(alter) = statement else { return None };
-    let [AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { using, .. } }] =
-        &alter.operations[..]
-    else {
-        return None;
-    };
-    let table = Locks { catalog, found: Vec::new() }.table(&alter.name)?;
-    let is_cast = match using {
-        Some(Expr::Cast { expr, .. }) => {
-            matches!(&**expr, Expr::Identifier(name) if folded(name) == folded(column_name))
-        }
-        other => other.is_none(),
-    };
-    let keeps_keys = is_cast || !table.key.contains(&table.position(&folded(column_name))?);
+pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
+    let Ddl::AlterTable(alter) = statement else { return None };
+    let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
+    let table = alter_table::table(catalog, alter)?;
+    let is_cast =
+        using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
+    let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
     let is_checked = table.checks.iter().all(|check| !check.not_valid);
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
-}
-
-/// The locks of an action that the crate `pg` has read.
-pub fn of_action(action: &TableAction, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut locks = Locks { catalog, found: Vec::new() };
-    let find = |(schema, name): &pg::TableName| catalog.resolve(schema.as_deref(), name).ok();
-    let of_index = || catalog.table_of_index(action.table.0.as_deref(), &action.table.1);
-    match (find(&action.table).or_else(of_index), &action.change) {
-        (None, _) | (_, TableChange::AttachIndex(_)) => {}
-        (Some(table), TableChange::Hint(_) | TableChange::RenameIndex(_)) => {
-            locks.add(table.id, Mode::ShareUpdateExclusive)
-        }
-        (Some(table), TableChange::Switch(..)) => locks.below(table.id, Mode::ShareRowExclusive),
-        (Some(table), change) if let Some(other) = change.other().and_then(find) => {
-            locks.parent(table);
-            locks.below(other.id, Mode::AccessExclusive);
-        }
-        (Some(table), _) => locks.below(table.id, Mode::AccessExclusive),
-    }
-    locks.found
 }
 
 /// The locks of a DROP: on each table that goes or changes.
@@ -121,13 +85,8 @@ impl<'a> Locks<'a> {
         self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
     }
 
-    fn table(&self, name: &ObjectName) -> Option<&'a Table> {
-        let name = RelationName::new(name).ok()?;
-        self.catalog.resolve(name.schema.as_deref(), &name.name).ok()
-    }
-
-    fn named(&mut self, name: &ObjectName, mode: Mode) -> Option<&'a Table> {
-        let table = self.table(name)?;
+    fn named(&mut self, name: &RelationName, mode: Mode) -> Option<&'a Table> {
+        let table = self.catalog.relation(name).ok()?;
         self.whole(table.id, mode);
         Some(table)
     }
@@ -153,20 +112,16 @@ impl<'a> Locks<'a> {
     }
 
     fn create_table(&mut self, create: &CreateTable) {
-        for parent in create.inherits.iter().flatten().chain(&create.partition_of) {
-            self.table(parent).into_iter().for_each(|parent| self.parent(parent));
+        for parent in &create.parents {
+            self.catalog.relation(parent).into_iter().for_each(|parent| self.parent(parent));
         }
-        let constraints = create.constraints.iter().filter_map(|constraint| match constraint {
-            TableConstraint::ForeignKey(key) => Some(&key.foreign_table),
-            _ => None,
-        });
-        let options = create.columns.iter().flat_map(|column| &column.options);
-        let columns = options.filter_map(|option| match &option.option {
-            ColumnOption::ForeignKey(key) => Some(&key.foreign_table),
-            _ => None,
-        });
-        for parent in constraints.chain(columns) {
-            self.named(parent, Mode::ShareRowExclusive);
+        self.referenced(&create.constraints);
+    }
+
+    /// The tables that new foreign keys reference.
+    fn referenced(&mut self, constraints: &[Constraint]) {
+        for key in constraints.iter().filter_map(Constraint::foreign_key) {
+            self.named(&key.parent, Mode::ShareRowExclusive);
         }
     }
 
@@ -202,7 +157,7 @@ impl<'a> Locks<'a> {
         table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
     }
 
-    fn truncate(&mut self, name: &ObjectName, cascade: bool) {
+    fn truncate(&mut self, name: &RelationName, cascade: bool) {
         let mut reached: Vec<&Table> = self.named(name, Mode::AccessExclusive).into_iter().collect();
         for member in reached.first().map_or_else(Vec::new, |table| self.catalog.descendants(table.id)) {
             self.add(member.id, Mode::AccessExclusive);
@@ -220,42 +175,46 @@ impl<'a> Locks<'a> {
     }
 
     fn alter(&mut self, alter: &AlterTable) {
-        let Some(table) = self.table(&alter.name) else { return };
-        self.catalog.descendants(table.id).iter().skip(1).for_each(|heir| self.add(heir.id, Mode::AccessExclusive));
-        for operation in &alter.operations {
-            match operation {
-                AlterTableOperation::AddConstraint { constraint: TableConstraint::ForeignKey(key), .. } => {
-                    self.add(table.id, Mode::ShareRowExclusive);
-                    self.named(&key.foreign_table, Mode::ShareRowExclusive);
-                }
-                AlterTableOperation::ValidateConstraint { name } => {
-                    self.add(table.id, Mode::ShareUpdateExclusive);
-                    let name = folded(name);
-                    let key = table.foreign_keys.iter().find(|key| key.name == name);
+        let Some(table) = alter_table::table(self.catalog, alter) else { return };
+        // The strongest mode comes first: two statements that upgrade their locks would deadlock.
+        let mode = |action| alter_mode(action, table.name != alter.name.name);
+        alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
+        let of_heirs = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
+        of_heirs.into_iter().for_each(|mode| self.below(table.id, mode));
+        for action in &alter.actions {
+            self.referenced(action.constraints());
+            // A primary key moves columns, and foreign keys name the columns of their parent by position.
+            if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
+                self.children(table);
+            }
+            match action {
+                AlterAction::ValidateConstraint(name) => {
+                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
                     key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
                 }
-                AlterTableOperation::DropConstraint { .. } | AlterTableOperation::DropColumn { .. } => {
-                    self.add(table.id, Mode::AccessExclusive);
-                    alter::dropped_by(table, operation).iter().flatten().for_each(|request| self.dropped(request));
+                AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
+                    alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
                 }
-                AlterTableOperation::AddColumn { column_def, .. } => {
-                    self.add(table.id, Mode::AccessExclusive);
-                    for option in &column_def.options {
-                        if let ColumnOption::ForeignKey(key) = &option.option {
-                            self.named(&key.foreign_table, Mode::ShareRowExclusive);
-                        }
-                    }
+                AlterAction::AttachIndex(_) => {}
+                _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
+                    self.parent(table);
+                    self.below(other.id, Mode::AccessExclusive);
                 }
-                // Constraints on both sides may go, and name columns by their places.
-                AlterTableOperation::AddConstraint {
-                    constraint: TableConstraint::PrimaryKey(_) | TableConstraint::PrimaryKeyUsingIndex(_),
-                    ..
-                } => {
-                    self.add(table.id, Mode::AccessExclusive);
-                    self.children(table);
-                }
-                _ => self.add(table.id, Mode::AccessExclusive),
+                _ => {}
             }
         }
     }
+}
+
+/// How a subcommand locks its table. `of_index`: the statement names an index of that table.
+fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
+    Some(match action {
+        AlterAction::AttachIndex(_) => return None,
+        _ if of_index => Mode::ShareUpdateExclusive,
+        AlterAction::Hint(_) | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
+        AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
+            Mode::ShareRowExclusive
+        }
+        _ => Mode::AccessExclusive,
+    })
 }

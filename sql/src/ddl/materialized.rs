@@ -17,7 +17,6 @@ use catalog::{
     table_locks::Mode,
 };
 use pg::ObjectKind;
-use sqlparser::ast::ObjectName;
 
 use super::{Pending, foreign_key, object};
 use crate::gateway::Gateway;
@@ -30,14 +29,14 @@ pub enum Change<'a> {
     /// It can be filled.
     Open {
         /// Which one.
-        name: &'a ObjectName,
+        name: &'a RelationName,
         /// Without the rows that it has.
         anew: bool,
     },
     /// It is one from now on.
     Close {
         /// The table that it was until then.
-        name: &'a str,
+        name: &'a RelationName,
         /// Its query, if that is new, and the names that were said of its columns.
         query: Option<(&'a str, &'a [String])>,
         /// It has rows.
@@ -73,18 +72,13 @@ pub async fn run(
             Ok(Vec::new())
         }
         Change::Close { name, query, populated } => {
-            let parts = catalog::system::oids::split_name(name);
-            let (schema, name) = match parts.as_slice() {
-                [name] => (None, name),
-                [.., schema, name] => (Some(schema.as_str()), name),
-                [] => return Err(SqlError::internal("no name")),
-            };
-            let table = Arc::clone(pending.catalog.resolve(schema, name)?);
+            let table = Arc::clone(pending.catalog.relation(name)?);
             let mut new = foreign_key::next(&table);
             new.family.materialized = Some(*populated);
             pending.put(Arc::new(new));
             match query {
                 Some((query, columns)) => {
+                    let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
                     let columns = if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) };
                     keep(gateway, pending, (&table, &format!("{columns} AS {query}")), facts).await
                 }
@@ -121,9 +115,8 @@ pub fn rename_column(pending: &mut Pending, table: &Table, [old, new]: [&str; 2]
 }
 
 /// 42P01, and 42809 for a table.
-pub fn resolve(catalog: &CatalogSnapshot, name: &ObjectName) -> SqlResult<Table> {
-    let name = RelationName::new(name)?;
-    let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
+pub fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Table> {
+    let table = catalog.relation(name)?;
     match table.family.materialized {
         Some(_) => Ok(Arc::clone(table)),
         None => {

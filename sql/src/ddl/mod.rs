@@ -17,9 +17,11 @@
 
 pub mod action;
 pub mod alter;
+pub mod alter_table;
 pub mod authorize;
 pub mod borders;
 pub mod check;
+pub mod collation;
 pub mod column;
 pub mod comment;
 pub mod constraint;
@@ -41,7 +43,6 @@ pub mod index;
 pub mod locks;
 pub mod materialized;
 pub mod membership;
-pub mod missing;
 pub mod object;
 pub mod owner;
 pub mod policy;
@@ -55,6 +56,7 @@ pub mod special_index;
 pub mod stored_type;
 pub mod template;
 pub mod truncate;
+pub mod type_name;
 pub mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};

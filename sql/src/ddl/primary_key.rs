@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use catalog::{Table, error::SqlResult};
-use sqlparser::ast::PrimaryKeyConstraint;
 
 use super::{
     Pending,
@@ -15,18 +14,6 @@ use super::{
 use crate::gateway::Gateway;
 
 /// Adds the key in `pending`.
-pub async fn add(
-    gateway: &Arc<Gateway>,
-    pending: &mut Pending,
-    table: &Table,
-    primary: &PrimaryKeyConstraint,
-    alone: &Alone,
-) -> SqlResult<()> {
-    let key = create_table::read_key(primary, &table.columns)?;
-    add_key(gateway, pending, table, key, alone).await
-}
-
-/// The same for a key that has been read.
 pub async fn add_key(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,

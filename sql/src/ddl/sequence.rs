@@ -5,60 +5,33 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Sequence, SequenceDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{RelationName, folded},
+    name::RelationName,
     sequence::{Options, Owner},
     store,
     types::PgType,
 };
-use sqlparser::ast::ObjectName;
+use pg::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 
-use super::Pending;
-use crate::{
-    gateway::Gateway,
-    statement::sequence::{Action, SequenceOptions, SequenceStatement},
-};
+use super::{Pending, type_name};
+use crate::gateway::Gateway;
 
-/// Runs the statement in `pending`; a notice when there is one.
-pub async fn run(
+/// CREATE SEQUENCE. Returns the notice of IF NOT EXISTS.
+pub async fn create(
     gateway: &Gateway,
     pending: &mut Pending,
-    statement: &SequenceStatement,
+    statement: &CreateSequence,
 ) -> SqlResult<Option<SqlError>> {
-    let name = RelationName::new(&statement.name)?;
-    match statement.action {
-        Action::Create => create(gateway, pending, &name, statement).await,
-        Action::Alter => alter(gateway, pending, &name, statement).await,
-    }
-}
-
-/// ALTER SEQUENCE with these options, for the sequence of an identity column.
-pub async fn set_options(
-    gateway: &Gateway,
-    pending: &mut Pending,
-    sequence: &SequenceDescriptor,
-    options: &str,
-) -> SqlResult<()> {
-    let text = format!("ALTER SEQUENCE {}.{} {options}", pg::quoted(&sequence.schema), pg::quoted(&sequence.name));
-    let statement = crate::statement::sequence::parse(&text, &text).map_err(SqlError::without_position)?;
-    run(gateway, pending, &statement.ok_or_else(|| SqlError::internal("no ALTER SEQUENCE"))?).await.map(drop)
-}
-
-async fn create(
-    gateway: &Gateway,
-    pending: &mut Pending,
-    name: &RelationName,
-    statement: &SequenceStatement,
-) -> SqlResult<Option<SqlError>> {
+    let name = &statement.name;
     let schema = pending.catalog.creation_schema(name, statement.temporary)?;
     if pending.catalog.has_relation(&schema, &name.name) {
         let duplicate = store::duplicate_relation(&name.name);
-        if !statement.lenient {
+        if !statement.if_not_exists {
             return Err(duplicate);
         }
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
-    let mut sequence = described(&statement.options, PgType::Int8)?;
+    let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
     (sequence.schema, sequence.name) = (schema, name.name.clone());
     if let Some(Some(column)) = &statement.options.owner {
         sequence.owner = Some(owner(&pending.catalog, column, &sequence.schema)?);
@@ -70,8 +43,12 @@ async fn create(
 }
 
 /// A sequence as options describe it, without ids and names. `pg_type` is what it has values of when they do not say.
-pub fn described(options: &SequenceOptions, pg_type: PgType) -> SqlResult<SequenceDescriptor> {
-    let pg_type = type_of(options)?.unwrap_or(pg_type);
+pub fn described(
+    options: &SequenceOptions,
+    pg_type: PgType,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<SequenceDescriptor> {
+    let (pg_type, restart) = (type_of(options, catalog)?.unwrap_or(pg_type), options.restart.flatten());
     let increment = options.increment.unwrap_or(1);
     let (low, high) = limits(pg_type);
     let (min, max) = if increment < 0 { (low, -1) } else { (1, high) };
@@ -85,7 +62,8 @@ pub fn described(options: &SequenceOptions, pg_type: PgType) -> SqlResult<Sequen
         cache: options.cache.unwrap_or(1),
         cycle: options.cycle.unwrap_or(false),
     };
-    check(options, options.start, pg_type)?;
+    let first = restart.unwrap_or(options.start);
+    check(options, first, pg_type)?;
     Ok(SequenceDescriptor {
         id: 0,
         value_id: 0,
@@ -93,7 +71,7 @@ pub fn described(options: &SequenceOptions, pg_type: PgType) -> SqlResult<Sequen
         name: String::new(),
         version: 1,
         pg_type,
-        first: options.start,
+        first,
         options,
         owner: None,
         published: false,
@@ -104,8 +82,8 @@ fn invalid(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-fn type_of(options: &SequenceOptions) -> SqlResult<Option<PgType>> {
-    match options.column_type {
+fn type_of(options: &SequenceOptions, catalog: &CatalogSnapshot) -> SqlResult<Option<PgType>> {
+    match options.type_name.as_ref().map(|name| type_name::resolve(name, catalog)).transpose()? {
         None => Ok(None),
         Some(column_type) if column_type.pg_type.is_integer() => Ok(Some(column_type.pg_type)),
         Some(_) => Err(invalid("sequence type must be smallint, integer, or bigint".into())),
@@ -151,17 +129,8 @@ fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
 }
 
 /// The column OWNED BY names. It must be in the sequence's schema, which 55000 says.
-fn owner(catalog: &CatalogSnapshot, name: &ObjectName, schema: &str) -> SqlResult<Owner> {
-    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
-    let (in_schema, table, column) = match parts.as_slice() {
-        [table, column] => (None, table, column),
-        [schema, table, column] => (Some(schema.as_str()), table, column),
-        _ => {
-            return Err(SqlError::syntax("invalid OWNED BY option")
-                .with_hint("Specify OWNED BY table.column or OWNED BY NONE."));
-        }
-    };
-    let table = catalog.resolve(in_schema, table)?;
+fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), schema: &str) -> SqlResult<Owner> {
+    let table = catalog.relation(table)?;
     let at = table.position(column).filter(|at| !table.columns[*at].hidden);
     let at = at.ok_or_else(|| {
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
@@ -174,42 +143,50 @@ fn owner(catalog: &CatalogSnapshot, name: &ObjectName, schema: &str) -> SqlResul
     Ok(Owner { table: table.id, column: table.columns[at].id })
 }
 
-async fn alter(
-    gateway: &Gateway,
-    pending: &mut Pending,
-    name: &RelationName,
-    statement: &SequenceStatement,
-) -> SqlResult<Option<SqlError>> {
+/// ALTER SEQUENCE with options. Returns the notice of IF EXISTS.
+pub async fn alter(gateway: &Gateway, pending: &mut Pending, statement: &AlterSequence) -> SqlResult<Option<SqlError>> {
+    let name = &statement.name;
     let old = match pending.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
         Ok(sequence) => Arc::clone(sequence),
-        Err(_) if statement.lenient => {
+        Err(_) if statement.if_exists => {
             let message = format!("relation \"{}\" does not exist, skipping", name.name);
             return Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)));
         }
         Err(error) => return Err(error),
     };
-    let said = &statement.options;
-    let mut new = altered(&old, said)?;
+    set_options(gateway, pending, &old, &statement.options).await.map(|()| None)
+}
+
+/// Changes the options of a sequence. 22023 for options that do not go together.
+pub async fn set_options(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    old: &Sequence,
+    said: &SequenceOptions,
+) -> SqlResult<()> {
+    let mut new = altered(old, said, &pending.catalog)?;
     if let Some(column) = &said.owner {
-        if is_of_identity(&pending.catalog, &old) {
+        if is_of_identity(&pending.catalog, old) {
             let error = SqlError::unsupported("another owner for the sequence of an identity column");
             return Err(error);
         }
         new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
     }
-    let value = store::sequence_value(&gateway.client().begin().await?, &old).await?;
+    let value = store::sequence_value(&gateway.client().begin().await?, old).await?;
     match said.restart {
         Some(to) => restart(gateway, &mut new, to).await?,
         None => check(new.options, value.last, new.pg_type)?,
     }
     check(new.options, new.first, new.pg_type)?;
-    if let Some(name) = &said.rename {
-        if pending.catalog.has_relation(&old.schema, name) {
-            return Err(store::duplicate_relation(name));
-        }
-        new.name.clone_from(name);
+    put(pending, old, new)
+}
+
+/// ALTER SEQUENCE … RENAME TO. 42P07.
+pub fn rename(pending: &mut Pending, old: &Sequence, name: &str) -> SqlResult<()> {
+    if pending.catalog.has_relation(&old.schema, name) {
+        return Err(store::duplicate_relation(name));
     }
-    put(pending, &old, new).map(|()| None)
+    put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
 }
 
 /// ALTER SEQUENCE … SET SCHEMA. 0A000 for the sequence of a column.
@@ -238,10 +215,14 @@ pub(super) fn put(pending: &mut Pending, old: &Sequence, new: SequenceDescriptor
 }
 
 /// The sequence with what ALTER says; what it does not say stays.
-fn altered(old: &SequenceDescriptor, said: &SequenceOptions) -> SqlResult<SequenceDescriptor> {
+fn altered(
+    old: &SequenceDescriptor,
+    said: &SequenceOptions,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<SequenceDescriptor> {
     let mut new = old.clone();
     new.version += 1;
-    new.pg_type = type_of(said)?.unwrap_or(old.pg_type);
+    new.pg_type = type_of(said, catalog)?.unwrap_or(old.pg_type);
     let options = &mut new.options;
     options.increment = said.increment.unwrap_or(options.increment);
     let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
@@ -291,18 +272,21 @@ fn is_of_identity(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statement::{Command, parse_one};
+    use pg::ddl::{Ddl, Utility};
 
     fn options(sql: &str) -> SequenceOptions {
-        match parse_one(sql).unwrap() {
-            Command::Sequence(statement) => statement.options.clone(),
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(&pg::parse(sql).unwrap()[0], "postgres") else { panic!("{sql}") };
+        match *ddl {
+            Ddl::CreateSequence(create) => create.options,
+            Ddl::AlterSequence(alter) => alter.options,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
     fn limits_are_postgresqls() {
-        let make = |sql: &str| described(&options(sql), PgType::Int8);
+        let catalog = CatalogSnapshot::default();
+        let make = |sql: &str| described(&options(sql), PgType::Int8, &catalog);
         let down = make("create sequence s as smallint increment -3").unwrap();
         assert_eq!((down.options.min, down.options.max, down.first), (-32768, -1, -1));
         for (sql, message) in [
@@ -320,7 +304,7 @@ mod tests {
             assert_eq!((error.sqlstate, &*error.message), (SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let big = make("create sequence s").unwrap();
-        let small = altered(&big, &options("alter sequence s as integer")).unwrap();
+        let small = altered(&big, &options("alter sequence s as integer"), &catalog).unwrap();
         assert_eq!((small.options.min, small.options.max), (1, i32::MAX.into()));
     }
 }

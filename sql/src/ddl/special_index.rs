@@ -12,32 +12,31 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     descriptor::{Entries, SpecialIndex, SpecialKey},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{RelationName, folded, quoted},
+    name::{RelationName, quoted},
     system::functions::order_words,
 };
-use pg::extensions::IndexMethod;
-use sqlparser::ast::{CreateIndex, Expr, IndexType, ObjectName, OrderBySort};
+use pg::{
+    ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter},
+    extensions::IndexMethod,
+};
 
 use super::{Pending, constraint::Alone, index};
 use crate::{codec::IndexCodec, gateway::Gateway, row_engine::Expression};
 
 /// The statement makes such an index.
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
-    let plain = |expr: &Expr| match expr {
-        Expr::Identifier(name) => {
-            let of = table.position(&folded(name)).map(|at| table.columns[at].column_type);
-            of.is_none_or(|of| !of.is_opaque() || create.unique || pg::types::is_of_extension(of.pg_type.oid()))
-        }
-        _ => false,
+    let is_plain = |name: &str| {
+        let of = table.position(name).map(|at| table.columns[at].column_type);
+        of.is_none_or(|of| !of.is_opaque() || create.unique || pg::types::is_of_extension(of.pg_type.oid()))
     };
     create.predicate.is_some()
-        || !matches!(create.using, None | Some(IndexType::BTree))
-        || !create.columns.iter().all(|column| plain(&column.column.expr))
+        || create.method != "btree"
+        || !create.keys.iter().all(|key| key.column().is_some_and(is_plain))
 }
 
 /// 42704 for one that neither PostgreSQL nor an installed extension has.
 fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
-    let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
+    let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
     if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
         check_classes(added, create)?;
@@ -54,8 +53,8 @@ fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<S
 
 /// 42704 for an operator class that an extension's access method does not have.
 fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
-    for column in &create.columns {
-        let problem = match column.operator_class.as_ref().map(RelationName::new).transpose()? {
+    for key in &create.keys {
+        let problem = match &key.class {
             Some(class) if !method.classes.contains(&class.name.as_str()) => {
                 format!("operator class \"{}\" does not exist", class.name)
             }
@@ -68,18 +67,20 @@ fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
     Ok(())
 }
 
-/// The clause WITH of an index behind a space, as PostgreSQL shows it.
-fn options(create: &CreateIndex) -> String {
-    let option = |option: &Expr| match option {
-        Expr::BinaryOp { left, right, .. } if right.to_string().parse::<f64>().is_ok() => format!("{left}='{right}'"),
-        other => other.to_string().replace(" = ", "="),
+/// A list of parameters behind `prefix`, as PostgreSQL shows it. An empty list has no text.
+fn parameters(prefix: &str, list: &[Parameter]) -> String {
+    let shown = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
+        word if quoted(word) == word => format!("{}={word}", quoted(name)),
+        other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
     };
-    let all: Vec<String> = create.with.iter().map(option).collect();
-    if all.is_empty() { String::new() } else { format!(" WITH ({})", all.join(", ")) }
+    if list.is_empty() {
+        String::new()
+    } else {
+        format!("{prefix} ({})", Vec::from_iter(list.iter().map(shown)).join(", "))
+    }
 }
 
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
-    let table = &catalog.saying(table, &create.to_string());
     let method = access_method(catalog, create)?;
     let immutable = |text: &str, part: &str| match Expression::described(text, table, catalog)? {
         (column_type, false) => Ok(column_type),
@@ -88,26 +89,21 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
     };
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
-    for column in &create.columns {
-        let expr = match &column.column.expr {
-            Expr::Nested(inner) => &**inner,
-            expr => expr,
-        };
-        let (text, label) = match expr {
-            Expr::Identifier(name) => {
-                let name = folded(name);
-                if table.position(&name).is_none_or(|at| table.columns[at].hidden) {
+    for key in &create.keys {
+        let (text, label) = match key.column() {
+            Some(name) => {
+                if table.position(name).is_none_or(|at| table.columns[at].hidden) {
                     return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
                 }
-                parts.push(name.clone());
-                (quoted(&name), quoted(&name))
+                parts.push(name.to_owned());
+                (quoted(name), quoted(name))
             }
-            _ => {
-                let text = expr.to_string();
+            None => {
+                let text = key.expr.text.clone();
                 let own = pg::column_name(&text).unwrap_or_else(|| "expr".to_owned());
                 let mut numbered = std::iter::once(own.clone()).chain((1..).map(|number| format!("{own}{number}")));
                 parts.extend(numbered.find(|name| !parts.contains(name)));
-                let label = if matches!(expr, Expr::Function(_)) { text.clone() } else { format!("({text})") };
+                let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
                 (text, label)
             }
         };
@@ -116,24 +112,21 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let (options, descending) = (&column.column.options, column.column.options.sort == Some(OrderBySort::Desc));
-        let order = order_words(descending, options.nulls_first.unwrap_or(descending));
-        let class =
-            column.operator_class.as_ref().map_or_else(String::new, |class| operator_class(catalog, class, &method));
+        let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
         keys.push(SpecialKey { expr: text, column_type });
     }
-    create.include.iter().try_for_each(|name| table.place_of(&folded(name)).map(|_| ()))?;
-    let predicate = create.predicate.as_ref().map(ToString::to_string);
+    create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
+    let predicate = create.predicate.clone();
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {
-        Some(name) => RelationName::new(name)?.name,
+        Some(name) => name.clone(),
         None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
     };
     let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
     // Later schema changes read the definition again.
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
-    let nulls_distinct = create.nulls_distinct.unwrap_or(true);
+    let nulls_distinct = !create.nulls_not_distinct;
     let (unique, entries) = (create.unique, if create.unique { Entries::Values } else { entries(&method, &keys) });
     Ok(SpecialIndex {
         id: 0,
@@ -163,17 +156,18 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
     let unique = if create.unique { "UNIQUE " } else { "" };
     let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
     let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
-    let included = Vec::from_iter(create.include.iter().map(|name| quoted(&folded(name))));
+    let included = Vec::from_iter(create.included.iter().map(|name| quoted(name)));
     let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
-    let nulls = if create.nulls_distinct == Some(false) { " NULLS NOT DISTINCT" } else { "" };
-    let options = format!("{included}{nulls}{}", options(create));
+    let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
+    let options = format!("{included}{nulls}{}", parameters(" WITH", &create.parameters));
     format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 
 /// The name of an operator class behind a space: one that an extension has made with its schema.
-fn operator_class(catalog: &CatalogSnapshot, name: &ObjectName, method: &str) -> String {
-    let known = RelationName::new(name).ok().and_then(|name| catalog.operator_class(method, &name));
-    known.map_or_else(|| format!(" {name}"), |class| format!(" {}.{}", quoted(&class.schema), quoted(&class.name)))
+fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> String {
+    let Some(name) = &key.class else { return String::new() };
+    let known = catalog.operator_class(method, name).map(|class| RelationName::qualified(&class.schema, &class.name));
+    format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
 }
 
 /// Makes the index in `pending`; a notice for one that nothing reads.

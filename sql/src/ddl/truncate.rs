@@ -5,22 +5,17 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     CatalogSnapshot, Table,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::RelationName,
 };
-use sqlparser::ast::{CascadeOption, Truncate, TruncateIdentityOption};
+use pg::ddl::Truncate;
 
 use super::{Pending, foreign_key, sequence};
 use crate::gateway::Gateway;
 
 /// The tables that a statement empties, with notices for those that follow under CASCADE.
 pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<Table>, Vec<SqlError>)> {
-    if truncate.partitions.is_some() {
-        return Err(SqlError::syntax("syntax error in TRUNCATE"));
-    }
-    let mut tables: Vec<Table> = Vec::with_capacity(truncate.table_names.len());
-    for target in &truncate.table_names {
-        let name = RelationName::new(&target.name)?;
-        let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
+    let mut tables: Vec<Table> = Vec::with_capacity(truncate.tables.len());
+    for target in &truncate.tables {
+        let table = catalog.relation(&target.name)?;
         if table.family.materialized.is_some() {
             let message = format!("\"{}\" is not a table", table.name);
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
@@ -36,7 +31,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
             }
         }
     }
-    let notices = followers(catalog, &mut tables, matches!(truncate.cascade, Some(CascadeOption::Cascade)))?;
+    let notices = followers(catalog, &mut tables, truncate.cascade)?;
     Ok((tables, notices))
 }
 
@@ -48,7 +43,7 @@ pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &
         let mut new = foreign_key::next(&table);
         new.storage_id = gateway.new_ids(1).await?;
         pending.replace_storage(table.storage_id, Arc::new(new));
-        if matches!(truncate.identity, Some(TruncateIdentityOption::Restart)) {
+        if truncate.restart_identity {
             sequence::restart_owned(gateway, pending, table.id).await?;
         }
     }

@@ -6,28 +6,13 @@ use catalog::{
 };
 use sqlparser::ast::{Expr, Query, SetExpr};
 
-use crate::statement::sequence::Overriding;
-
 /// The keyword DEFAULT, which the parser takes for a column.
 fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
-/// OVERRIDING USER VALUE: what a statement says about the column counts for nothing.
-pub fn is_left_aside(column: &ColumnDescriptor, overriding: Option<Overriding>) -> bool {
-    overriding == Some(Overriding::User) && column.identity.is_some()
-}
-
 /// 428C9 for an INSERT whose source has values for a column that is GENERATED ALWAYS.
-pub fn check_source(
-    query: &Query,
-    table: &TableDescriptor,
-    targets: &[usize],
-    overriding: Option<Overriding>,
-) -> SqlResult<()> {
-    if overriding.is_some() {
-        return Ok(());
-    }
+pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -> SqlResult<()> {
     let always = |at: &usize| table.columns[*at].identity == Some(Identity::Always);
     if !targets.iter().any(always) {
         return Ok(());

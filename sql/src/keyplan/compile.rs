@@ -4,7 +4,7 @@ use catalog::{
     CatalogSnapshot, Table,
     descriptor::IndexColumn,
     error::{SqlError, SqlResult, SqlState},
-    name::{RelationName, folded},
+    name::{folded, relation_name},
     types::{Datum, PgType},
 };
 use sqlparser::ast::{
@@ -17,10 +17,7 @@ use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access
 use crate::{
     dml::{Projection, Target, identity, returning::mark},
     scalar::{Compiler, ParamTypes, Refusal, Scalar, assignment},
-    statement::{
-        row_lock::{self, RowLockClause},
-        sequence::Overriding,
-    },
+    statement::row_lock::{self, RowLockClause},
 };
 
 /// A plan and its parameters' types.
@@ -68,7 +65,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
 }
 
 fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
-    let name = RelationName::new(name)?;
+    let name = relation_name(name)?;
     // A name that is not ours may be a system view: the general way says what is wrong with it.
     catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| Refusal::Unknown)
 }
@@ -252,7 +249,7 @@ pub fn insert_columns(table: &Table, columns: &[ObjectName]) -> SqlResult<Vec<us
     }
     let mut positions = Vec::with_capacity(columns.len());
     for name in columns {
-        let name = RelationName::new(name)?.name;
+        let name = relation_name(name)?.name;
         let at = table.position(&name).filter(|at| !table.columns[*at].hidden);
         let at = at.ok_or_else(|| SqlError::undefined_column(&name, &table.name))?;
         if positions.contains(&at) {
@@ -271,7 +268,7 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
     let TableObject::TableName(name) = &insert.table else {
         return Err(SqlError::unsupported("INSERT into something that is no table"));
     };
-    let name = RelationName::new(name)?;
+    let name = relation_name(name)?;
     Ok(catalog.resolve(name.schema.as_deref(), &name.name)?.clone())
 }
 
@@ -306,17 +303,17 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: ParamTypes)
         return Err(Refusal::Unknown);
     }
     let columns = insert_columns(&table, &insert.columns)?;
-    let overriding = Overriding::of(insert);
+
     let mut compiler = Compiler::drawing(catalog, params);
     let mut draws = Vec::new();
     let rows = match &insert.source {
         None => {
-            let row = insert_row(&mut compiler, &table, &[], &[], overriding)?;
+            let row = insert_row(&mut compiler, &table, &[], &[])?;
             draws.push(compiler.take_draws());
             vec![row]
         }
         Some(query) => {
-            identity::check_source(query, &table, &columns, overriding)?;
+            identity::check_source(query, &table, &columns)?;
             let bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
             let SetExpr::Values(values) = &*query.body else { return Err(Refusal::Unknown) };
             if !bare {
@@ -331,7 +328,7 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: ParamTypes)
             }
             let mut rows = Vec::with_capacity(values.rows.len());
             for row in &values.rows {
-                rows.push(insert_row(&mut compiler, &table, &columns, row, overriding)?);
+                rows.push(insert_row(&mut compiler, &table, &columns, row)?);
                 draws.push(compiler.take_draws());
             }
             rows
@@ -363,13 +360,7 @@ pub fn returning(
     Ok((Some(projection), compiler.params))
 }
 
-fn insert_row(
-    compiler: &mut Compiler<'_>,
-    table: &Table,
-    columns: &[usize],
-    row: &[Expr],
-    overriding: Option<Overriding>,
-) -> Result<Vec<Scalar>> {
+fn insert_row(compiler: &mut Compiler<'_>, table: &Table, columns: &[usize], row: &[Expr]) -> Result<Vec<Scalar>> {
     if row.len() > columns.len() {
         return Err(SqlError::syntax("INSERT has more expressions than target columns").into());
     }
@@ -377,7 +368,7 @@ fn insert_row(
     let mut values: Vec<Option<Scalar>> = vec![None; table.columns.len()];
     for (at, expr) in columns.iter().zip(row) {
         let column = &table.columns[*at];
-        if !is_default(expr) && !identity::is_left_aside(column, overriding) {
+        if !is_default(expr) {
             values[*at] = Some(compiler.assigned(expr, column.column_type, &column.name)?);
         }
     }
@@ -409,7 +400,7 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
         let AssignmentTarget::ColumnName(name) = &assignment.target else {
             return Err(SqlError::unsupported("UPDATE … SET (a, b) = …"));
         };
-        let name = RelationName::new(name)?;
+        let name = relation_name(name)?;
         let at = match name.schema {
             None => table.position(&name.name).filter(|at| !table.columns[*at].hidden),
             Some(ref composite) => return Err(SqlError::undefined_column(composite, &table.name)),

@@ -10,10 +10,13 @@ use catalog::{
     types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
 };
 use pg::CastContext;
-use sqlparser::ast::{BinaryOperator, CastKind, Expr, FunctionArguments, Ident, UnaryOperator, Value};
+use sqlparser::ast::{
+    BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, UnaryOperator,
+    Value,
+};
 
 use super::{Env, Function, Scalar};
-use crate::{ddl::column::next_value_of, statement::type_names};
+use crate::statement::type_names;
 
 /// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
 const MAX_DEPTH: usize = 64;
@@ -441,5 +444,29 @@ fn number(digits: &str) -> Compiled {
             let value = opaque::parse(&digits, PgType::Numeric.plain(), &FormatSettings::default())?;
             Ok(typed(Scalar::Literal(value), PgType::Numeric))
         }
+    }
+}
+
+/// The sequence's name in `nextval('name')` or `nextval('name'::regclass)`.
+fn next_value_of(function: &sqlparser::ast::Function) -> Option<String> {
+    let name = function.name.0.last()?.as_ident().map(folded)?;
+    let FunctionArguments::List(list) = &function.args else { return None };
+    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = list.args.as_slice() else { return None };
+    if name != "nextval" || function.over.is_some() {
+        return None;
+    }
+    sequence_literal(argument)
+}
+
+fn sequence_literal(argument: &Expr) -> Option<String> {
+    match argument {
+        Expr::Cast { expr, data_type: DataType::Regclass | DataType::Text, .. } | Expr::Nested(expr) => {
+            sequence_literal(expr)
+        }
+        Expr::Value(value) => match &value.value {
+            Value::SingleQuotedString(text) => Some(text.clone()),
+            _ => None,
+        },
+        _ => None,
     }
 }

@@ -286,15 +286,14 @@ impl Session {
 
     /// Runs a statement that is no query: how many rows it has written.
     pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let prepared = self.prepare_read(text.to_owned(), own::read(text)?, Vec::new())?;
+        let prepared = self.prepare_read(text.to_owned(), own::read(text, &self.backend.database.name)?, Vec::new())?;
         let running = match prepared.plan.kind.clone() {
             PlanKind::Empty => return Ok(0),
             PlanKind::Own(statement) => statement.run(self, false).await?,
             PlanKind::Command(statement) => self.command(&statement, false).await?,
             PlanKind::Define(tag) => self.schema_change(SchemaStatement::Define(text, tag), false).await?,
-            PlanKind::Sequence(statement) => self.schema_change(SchemaStatement::Sequence(&statement), false).await?,
+
             PlanKind::CreateAs(create) => self.create_as(&create, (&[], &[]), false).await?,
-            PlanKind::CreateLike(create) => self.create_like(&create, text, false).await?,
 
             PlanKind::Prepare(prepare) => self.prepare_named(&prepare, text)?,
             _ => {

@@ -6,22 +6,20 @@ use catalog::{
     CatalogSnapshot, Table,
     access::{Class, Securable},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{RelationName, folded, quoted},
+    name::{folded, quoted, relation_name},
     planted::Planted,
-    system::oids,
     table_locks::Mode,
     types::{Datum, FormatSettings, PgType},
 };
 use futures::FutureExt;
-use pg::access::AccessChange;
+use pg::{access::AccessChange, ddl::Ddl};
 use sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, DateTimeField, DiscardObject, Expr, Ident, ObjectType,
-    Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
+    DateTimeField, DiscardObject, Expr, Ident, Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel,
+    TransactionMode, UnaryOperator, Value,
 };
 
 use super::{
     Session, TransactionStatus,
-    own::OwnStatement,
     plan::{self, PlanKind},
     portal::{Portal, Prepared, Running, Tag, no_statement},
     settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings},
@@ -30,24 +28,24 @@ use super::{
 };
 use crate::{
     ddl::{
-        self, Pending, action, alter::Altering, authorize, comment, constraint::Alone, create_table, database, domain,
-        drop::Request, family, foreign_key, heirs, locks, materialized, missing, object, owner, policy,
-        rewrite::LateLock, role, sequence, stored_type::AlterStoredType, truncate,
+        self, Pending, alter_table, authorize, collation, comment, constraint::Alone, database, domain, drop::Request,
+        family, foreign_key, locks, materialized, object, owner, policy, rewrite::LateLock, role, sequence,
+        stored_type::AlterStoredType, truncate,
     },
     dml::Isolation,
     notify::Change,
     scalar::{Compiler, ParamTypes},
-    statement::{InnerStatement, PrepareStatement, SequenceStatement, sequence::Action},
+    statement::{InnerStatement, PrepareStatement},
 };
 
 /// A statement that changes the schema.
 #[derive(Clone, Copy)]
 pub(super) enum SchemaStatement<'a> {
-    Sql(&'a Statement),
+    /// The statement, and the text that its table locks show.
+    Ddl(&'a Ddl, &'a str),
     /// Its text and its tag.
     Define(&'a str, &'static str),
-    Sequence(&'a SequenceStatement),
-    Action(&'a pg::TableAction),
+
     Domain(&'a pg::domains::AlterDomain),
     Role(&'a pg::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
@@ -63,21 +61,18 @@ impl SchemaStatement<'_> {
         use materialized::Change;
         match self {
             _ if catalog.is_superuser() => Ok(()),
-            Self::Sql(statement) => authorize::statement(catalog, statement),
-            Self::Sequence(statement) if statement.action == Action::Alter => {
-                authorize::owner(catalog, Class::Sequence, &statement.name)
-            }
-            Self::Action(action) => authorize::action(catalog, action),
+            Self::Ddl(statement, _) => authorize::statement(catalog, statement),
+
             Self::Domain(alter) => {
                 Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
             }
-            Self::Materialized(Change::Open { name, .. }) => authorize::owner(catalog, Class::Table, name),
-            Self::Materialized(Change::Close { name, .. }) => {
-                catalog.check_owner(&catalog.securable_relation(&oids::relation_name(name))?)
+            Self::Materialized(Change::Open { name, .. } | Change::Close { name, .. }) => {
+                authorize::owner(catalog, Class::Table, name)
             }
+
             Self::Database(statement) => authorize::database(catalog, statement),
             // These check each object when they have found it.
-            Self::Sequence(_) | Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
+            Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
         }
     }
 }
@@ -122,15 +117,8 @@ impl Session {
             }
             Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
             Statement::Execute { name: Some(_), .. } => Box::pin(self.execute_prepared(statement, single)).await,
-            Statement::Lock(lock) => Box::pin(self.lock_tables(lock, single)).await,
-            Statement::Truncate(truncate) => Box::pin(self.truncate(statement, truncate, single)).await,
-            Statement::AlterTable(alter) if let Some(text) = missing::respelled(&self.snapshot(), alter) => {
-                pg::AlterTable { tag: "ALTER TABLE", steps: vec![pg::alter_table::Step::Text(text)] }
-                    .run(self, single)
-                    .await
-            }
             Statement::Close { cursor } => self.close_cursor(cursor),
-            _ => Box::pin(self.schema_change(SchemaStatement::Sql(statement), single)).await,
+            other => Err(plan::unsupported(other)),
         }
     }
 
@@ -385,7 +373,7 @@ impl Session {
         let Statement::Execute { name: Some(name), parameters, .. } = statement else {
             return Err(plan::unsupported(statement));
         };
-        let name = RelationName::new(name)?.name;
+        let name = relation_name(name)?.name;
         let prepared = self.statement(&name)?;
         let types = &prepared.plan.param_types;
         if parameters.len() != types.len() {
@@ -423,28 +411,6 @@ impl Session {
         Ok(Running::done("PREPARE"))
     }
 
-    /// CREATE TABLE. PostgreSQL's own analysis checks generated columns, and finds the place of an error in the text.
-    pub(super) async fn create_table(&mut self, statement: &Statement, sql: &str, single: bool) -> SqlResult<Running> {
-        let (catalog, facts) = (self.snapshot(), self.facts());
-        let mistake =
-            || Some(SqlError::located(catalog::names::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?, sql));
-        if create_table::generates(statement) {
-            let is_of_clause = |error: &SqlError| {
-                error.position.is_some() && matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803")
-            };
-            mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
-        }
-        let created = self.schema_change(SchemaStatement::Sql(statement), single).await;
-        created.map_err(|error| {
-            mistake()
-                .filter(|found| {
-                    found.position.is_some()
-                        && (found.message == error.message || found.message.contains(" in DEFAULT expression"))
-                })
-                .unwrap_or(error)
-        })
-    }
-
     /// CREATE, DROP, TRUNCATE, ALTER. One on its own is committed here, and run again after a conflict.
     pub(super) async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<Running> {
         let mut retries = 0;
@@ -475,12 +441,7 @@ impl Session {
     /// Takes the locks of what a statement changes.
     async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
-            SchemaStatement::Sql(statement) => {
-                self.lock_for(&statement.to_string(), |catalog| locks::of(statement, catalog)).await?;
-            }
-            SchemaStatement::Action(action) => {
-                self.lock_for("ALTER TABLE", |catalog| locks::of_action(action, catalog)).await?;
-            }
+            SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
             SchemaStatement::Domain(alter) => {
                 let tables = |catalog: &CatalogSnapshot| {
                     let columns =
@@ -510,7 +471,6 @@ impl Session {
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
-            | SchemaStatement::Sequence(_)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => {}
         }
@@ -526,13 +486,13 @@ impl Session {
     /// The same for a single statement, which may leave its strongest lock for later.
     async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.admit_change(statement).await?;
-        if let SchemaStatement::Sql(sql) = statement {
+        if let SchemaStatement::Ddl(ddl, sql) = statement {
             let table =
-                |catalog: &_| Vec::from_iter(locks::online(sql, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
+                |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
             self.lock_for("ALTER TABLE", table).await?;
-            if locks::online(sql, &self.snapshot()).is_some() {
+            if locks::online(ddl, &self.snapshot()).is_some() {
                 let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
-                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(&sql.to_string()) }));
+                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(sql) }));
             }
         }
         self.lock_changed(&statement).await.map(|()| None)
@@ -641,7 +601,7 @@ impl Session {
         let (gateway, facts) = (Arc::clone(&self.gateway), self.facts());
         let place = family::Place { gateway: &gateway, alone, facts: &facts };
         let (tag, notices) = match statement {
-            SchemaStatement::Sql(statement) => return self.change_by(pending, statement, alone).await,
+            SchemaStatement::Ddl(statement, _) => (statement.tag(), self.apply_ddl(place, pending, statement).await?),
             SchemaStatement::Drop(request) => {
                 ("DROP", ddl::drop::run(&gateway, pending, request.clone(), alone).await?)
             }
@@ -655,7 +615,7 @@ impl Session {
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
-            SchemaStatement::Sequence(statement) => return self.change_sequence(pending, statement).await,
+
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
             SchemaStatement::Role(statement) => role::run(pending, statement, &self.settings.format)?,
             SchemaStatement::Database(statement) => {
@@ -665,9 +625,7 @@ impl Session {
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
             }
-            SchemaStatement::Action(action) => {
-                ("ALTER TABLE", Vec::from_iter(action::run(place, pending, action).await?))
-            }
+
             SchemaStatement::Domain(alter) => {
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
@@ -712,111 +670,35 @@ impl Session {
         Ok(())
     }
 
-    async fn change_sequence(
+    /// A statement about tables, indexes or sequences. Returns the notices.
+    async fn apply_ddl(
         &mut self,
+        place: family::Place<'_>,
         pending: &mut Pending,
-        statement: &SequenceStatement,
-    ) -> SqlResult<&'static str> {
-        self.has_temporary |= statement.temporary;
-        let notice = sequence::run(&self.gateway, pending, statement).await?;
-        self.notices.extend(notice);
-        Ok(if statement.action == Action::Create { "CREATE SEQUENCE" } else { "ALTER SEQUENCE" })
-    }
-
-    async fn change_by(
-        &mut self,
-        pending: &mut Pending,
-        statement: &Statement,
-        alone: &Alone,
-    ) -> SqlResult<&'static str> {
-        let gateway = Arc::clone(&self.gateway);
-        Ok(match statement {
-            Statement::CreateTable(create) => {
+        statement: &Ddl,
+    ) -> SqlResult<Vec<SqlError>> {
+        let family::Place { gateway, alone, .. } = place;
+        match statement {
+            Ddl::CreateTable(create) => {
                 self.has_temporary |=
-                    create.temporary || RelationName::new(&create.name)?.schema.as_deref() == Some("pg_temp");
-                if family::is_meant(create) {
-                    let facts = self.facts();
-                    let place = family::Place { gateway: &gateway, alone, facts: &facts };
-                    let notices = Box::pin(family::create(place, pending, create)).await?;
-                    self.notices.extend(notices);
-                } else {
-                    let notice = create_table::create(&gateway, pending, create).await?;
-                    self.notices.extend(notice);
-                }
-                "CREATE TABLE"
+                    pending.catalog.creation_schema(&create.name, create.temporary)? == self.temporary_schema();
+                Box::pin(family::create(place, pending, create)).await
             }
-            Statement::CreateIndex(create) => {
-                let notice = family::create_index((&gateway, alone), pending, create).await?;
-                self.notices.extend(notice);
-                "CREATE INDEX"
+            Ddl::CreateSequence(create) => {
+                self.has_temporary |=
+                    pending.catalog.creation_schema(&create.name, create.temporary)? == self.temporary_schema();
+                sequence::create(gateway, pending, create).await.map(Vec::from_iter)
             }
-            Statement::Drop { object_type: ObjectType::Collation, if_exists, names, .. } => {
-                for name in names {
-                    self.notices.push(missing::drop_collation(name, *if_exists)?);
-                }
-                "DROP COLLATION"
+            Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
+            Ddl::CreateIndex(create) => {
+                family::create_index((gateway, alone), pending, create).await.map(Vec::from_iter)
             }
-            Statement::Truncate(statement) => {
-                let notices = truncate::truncate(&gateway, pending, statement).await?;
-                self.notices.extend(notices);
-                "TRUNCATE TABLE"
-            }
-            Statement::AlterTable(alter) => {
-                self.alter(pending, alter, alone).await?;
-                "ALTER TABLE"
-            }
-            other => return Err(plan::unsupported(other)),
-        })
-    }
-
-    async fn alter(&mut self, pending: &mut Pending, alter: &AlterTable, alone: &Alone) -> SqlResult<()> {
-        let name = RelationName::new(&alter.name)?;
-        let table = match pending.catalog.resolve(name.schema.as_deref(), &name.name) {
-            Ok(table) => Arc::clone(table),
-            Err(_) if alter.if_exists => {
-                let message = format!("relation \"{}\" does not exist, skipping", name.name);
-                self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-                return Ok(());
-            }
-            Err(error) => return missing::altered(&pending.catalog, (&name, &alter.operations)).unwrap_or(Err(error)),
-        };
-        ddl::alter::check_using(&alter.operations)?;
-        let gateway = Arc::clone(&self.gateway);
-        let altering = Altering { gateway: &gateway, alone };
-        for operation in &alter.operations {
-            // The one before may have changed it.
-            let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(&table));
-            if alter.only {
-                heirs::check_only(&table, operation)?;
-                heirs::leave_to_children(pending, &table, operation);
-            }
-            let before = Arc::clone(&pending.catalog);
-            heirs::check(&before, &table, operation)?;
-            let notices = altering.change(pending, &table, operation).await?;
-            self.notices.extend(notices);
-            if !table.family.has_others_rows() {
-                continue;
-            }
-            let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
-            for heir in below.into_iter().filter(|_| !alter.only) {
-                let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
-                let (Some(now), Some(heir)) = (now, heir) else { continue };
-                self.notices.extend(heirs::merge(pending, &before, operation, &heir));
-                if let Some(operation) = heirs::followed(&pending.catalog, operation, (&table, &now), &heir)? {
-                    let notices = altering.change(pending, &heir, &operation).await?;
-                    self.notices.extend(notices);
-                }
-            }
-            family::check_keys(pending, table.id)?;
-        }
-        for operation in &alter.operations {
-            if let AlterTableOperation::AlterColumn { column_name, op: AlterColumnOperation::SetDataType { .. } } =
-                operation
-            {
-                foreign_key::check_retyped((&gateway, alone), &pending.catalog, table.id, &folded(column_name)).await?;
+            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
+            Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
+            Ddl::DropCollation { names, if_exists } => {
+                names.iter().map(|name| collation::drop(name, *if_exists)).collect()
             }
         }
-        Ok(())
     }
 }
 

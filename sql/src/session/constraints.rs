@@ -9,12 +9,10 @@ use catalog::{
     names,
 };
 use futures::FutureExt;
+use pg::ddl::SetConstraints;
 
 use super::{Session, TransactionStatus, portal::Running, run::guarded, settings::REPLICATION_ROLE};
-use crate::{
-    dml::{Integrity, Links},
-    statement::ConstraintsStatement,
-};
+use crate::dml::{Integrity, Links};
 
 impl Session {
     /// What a statement needs to keep foreign keys and deferrable constraints.
@@ -26,14 +24,14 @@ impl Session {
     }
 
     /// SET CONSTRAINTS. What becomes immediate is checked now.
-    pub(super) async fn set_constraints(&mut self, statement: &ConstraintsStatement) -> SqlResult<Running> {
+    pub(super) async fn set_constraints(&mut self, statement: &SetConstraints) -> SqlResult<Running> {
         let ids = match &statement.names {
             None => None,
             Some(names) => {
                 let catalog = self.snapshot();
                 let mut ids = Vec::with_capacity(names.len());
                 for name in names {
-                    ids.extend(deferrable(&catalog, &RelationName::new(name)?)?);
+                    ids.extend(deferrable(&catalog, name)?);
                 }
                 Some(ids)
             }

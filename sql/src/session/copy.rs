@@ -206,7 +206,7 @@ impl Session {
         };
         check_no_parameters(&text).map_err(placed)?;
         let command = parse_one(&text).map_err(placed)?;
-        if matches!(command, Command::CreateAs(_)) {
+        if matches!(command, Command::Utility(_)) {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;

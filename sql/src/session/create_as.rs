@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
+    access::Class,
+    error::{SqlError, SqlResult},
     types::{Datum, PgType},
 };
 use futures::future::BoxFuture;
+use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl};
 use sqlparser::ast::Statement;
 
 use super::{
@@ -15,7 +16,10 @@ use super::{
     command::SchemaStatement,
     portal::{Portal, Running},
 };
-use crate::statement::{Command, CreateAs, parse_one};
+use crate::{
+    ddl::{materialized::Change, type_name},
+    statement::{Command, parse_one},
+};
 
 /// What has become of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +36,7 @@ impl Session {
     /// Runs one. `single`: outside of a transaction and alone in its message.
     pub(super) fn create_as<'a>(
         &'a mut self,
-        create: &'a CreateAs,
+        create: &'a CreateTableAs,
         (types, params): (&'a [PgType], &'a [Datum]),
         single: bool,
     ) -> BoxFuture<'a, SqlResult<Running>> {
@@ -41,10 +45,10 @@ impl Session {
             let made = match parse_one(&create.query)? {
                 Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
                     let (prepared, params) = self.executed(&statement)?;
-                    let create = CreateAs { query: prepared.sql.to_string(), ..create.clone() };
-                    self.make_and_fill(&create, (&prepared.plan.param_types, &params)).await?
+                    let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
+                    self.make_and_fill(&create, (&prepared.plan.param_types, &params), false).await?
                 }
-                _ => self.make_and_fill(create, (types, params)).await?,
+                _ => self.make_and_fill(create, (types, params), false).await?,
             };
             if single {
                 self.commit().await?;
@@ -56,44 +60,67 @@ impl Session {
         })
     }
 
+    /// Creates the table or the materialized view, and inserts the query's rows.
     pub(super) async fn make_and_fill(
         &mut self,
-        create: &CreateAs,
+        create: &CreateTableAs,
         (types, params): (&[PgType], &[Datum]),
+        is_view: bool,
     ) -> SqlResult<Made> {
-        let query = self.prepare_command(create.query.clone(), parse_one(&create.query)?, types.to_vec())?;
-        let fields = query.plan.fields.clone().ok_or_else(|| SqlError::syntax("the query has no result"))?;
+        let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
+        let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
+        // The new table must not hide a relation from its own query, so it may get its name last.
+        let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
+        if may_hide {
+            name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
+            table.name.name.clone_from(&name.name);
+        }
+        let notices = self.notices.len();
+        self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
+        // The only notice of such a CREATE TABLE is that of IF NOT EXISTS.
+        if self.notices.len() > notices {
+            return Ok(Made::Nothing);
+        }
+        let made = match create.with_data {
+            true => Made::Filled(
+                self.fill(format!("INSERT INTO {name} {}", create.query), (types, params)).await?.inserted()?,
+            ),
+            false => Made::Empty,
+        };
+        if is_view {
+            let change = Change::Close {
+                name: &name,
+                query: Some((&create.query, &create.columns)),
+                populated: create.with_data,
+            };
+            self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        }
+        if may_hide {
+            let actions = vec![AlterAction::Rename(wanted.clone())];
+            let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
+            self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
+        }
+        Ok(made)
+    }
+
+    /// The columns of the new table. `types` are those of the query's parameters.
+    fn result_columns(&mut self, create: &CreateTableAs, types: &[PgType]) -> SqlResult<Vec<ColumnDefinition>> {
+        let query = parse_one(&create.query)
+            .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
+        let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
+        let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
         if create.columns.len() > fields.len() {
             return Err(SqlError::syntax("too many column names were specified"));
         }
         let column = |(at, field): (usize, &super::Field)| {
-            let name = create.columns.get(at).cloned().unwrap_or_else(|| quoted(&field.name));
+            let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
             let column_type = match field.column_type.pg_type {
                 PgType::Unknown => PgType::Text.plain(),
                 _ => field.column_type,
             };
-            format!("{name} {}", column_type.sql_name())
+            ColumnDefinition { name, type_name: Some(type_name::of(column_type)), ..ColumnDefinition::default() }
         };
-        let columns: Vec<String> = fields.iter().enumerate().map(column).collect();
-        let CreateAs { name, persistence, on_commit, .. } = create;
-        let absent = if create.if_not_exists { "IF NOT EXISTS " } else { "" };
-        let text = format!("CREATE {persistence} TABLE {absent}{name} ({}) {on_commit}", columns.join(", "));
-        let Command::Sql(statement) = parse_one(&text)? else { return Err(SqlError::internal("no CREATE TABLE")) };
-        let skipped = |session: &Session| {
-            let is_it =
-                |notice: &SqlError| notice.sqlstate == SqlState::DUPLICATE_TABLE && notice.severity != Severity::Error;
-            session.notices.iter().filter(|notice| is_it(notice)).count()
-        };
-        let before = skipped(self);
-        self.schema_change(SchemaStatement::Sql(&statement), false).await?;
-        if skipped(self) > before {
-            return Ok(Made::Nothing);
-        }
-        if !create.with_data {
-            return Ok(Made::Empty);
-        }
-        let filled = self.fill(format!("INSERT INTO {} {}", create.name, create.query), (types, params)).await?;
-        filled.inserted().map(Made::Filled)
+        Ok(fields.iter().enumerate().map(column).collect())
     }
 
     /// Runs a statement that changes rows, for another statement.

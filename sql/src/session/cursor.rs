@@ -10,7 +10,7 @@ use std::{future::Future, pin::Pin, sync::Arc};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    name::{RelationName, folded},
+    name::{folded, relation_name},
     types::{Datum, Format, PgType},
 };
 use pg::{Fetch, Motion};
@@ -91,7 +91,7 @@ impl Session {
             },
             Command::Sql(statement) => {
                 let Statement::Execute { name: Some(name), .. } = &**statement else { return None };
-                let name = RelationName::new(name).ok()?.name;
+                let name = relation_name(name).ok()?.name;
                 self.statements.get(&name)?.plan.fields.clone()
             }
             _ => None,

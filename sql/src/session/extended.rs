@@ -58,7 +58,7 @@ impl Session {
         if crate::statement::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
-        self.prepare_read(sql.to_owned(), own::read(sql)?, declared)
+        self.prepare_read(sql.to_owned(), own::read(sql, &self.backend.database.name)?, declared)
     }
 
     /// A statement that was read; one of the session's own has no plan.

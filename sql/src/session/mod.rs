@@ -39,7 +39,6 @@ mod command;
 mod constraints;
 mod copy;
 mod create_as;
-mod create_like;
 mod cumulative;
 mod cursor;
 mod explain;

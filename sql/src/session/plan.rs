@@ -30,8 +30,7 @@ use crate::{
     row_engine::{RowChange, RowPlan},
     scalar::{ParamTypes, Refusal},
     statement::{
-        Command, CopyStatement, CreateAs, DeclareStatement, ExplainStatement, Moment, PrepareStatement,
-        SequenceStatement, locate::locate, parse_one,
+        Command, CopyStatement, DeclareStatement, ExplainStatement, Moment, PrepareStatement, locate::locate, parse_one,
     },
 };
 
@@ -49,14 +48,11 @@ pub enum PlanKind {
     Rows(Arc<RowPlan>),
     /// By the session itself: transactions, settings, DDL.
     Command(Arc<Statement>),
-    /// CREATE or ALTER SEQUENCE.
-    Sequence(Arc<SequenceStatement>),
+
     /// A statement about views, types, functions …; its tag.
     Define(&'static str),
     /// CREATE TABLE AS.
-    CreateAs(Arc<CreateAs>),
-    /// CREATE TABLE with LIKE.
-    CreateLike(Arc<pg::CreateLike>),
+    CreateAs(Arc<pg::ddl::CreateTableAs>),
     /// COPY.
     Copy(Arc<CopyStatement>),
     /// DECLARE.
@@ -442,25 +438,16 @@ impl StatementPlanner {
         let statement = match command {
             Command::Empty => return Ok(StatementPlan::plain(PlanKind::Empty)),
             Command::Copy(copy) => return Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
-            Command::Sequence(sequence) => {
-                return Ok(StatementPlan::plain(PlanKind::Sequence(Arc::clone(sequence))));
-            }
+            Command::Utility(_) => return Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
             Command::Define(tag) => return Ok(StatementPlan::plain(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
-                let before = sql.find(&create.query).map(|at| sql[..at].chars().count() as u32);
-                let placed = |error: SqlError| match before {
-                    Some(before) => error.shifted(before),
-                    None => error.without_position(),
-                };
+                let placed = |error: SqlError| error.shifted(create.query_at as u32);
                 let command = parse_one(&create.query).map_err(placed)?;
                 let query = self.plan(&create.query, &command, catalog, said).map_err(placed)?;
                 let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
                 return Ok(StatementPlan { param_types: query.param_types, ..plan });
             }
 
-            Command::CreateLike(create) => {
-                return Ok(StatementPlan::plain(PlanKind::CreateLike(Arc::clone(create))));
-            }
             Command::Fetch(fetch) => return Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
                 let cursor = &declare.cursor;

@@ -7,12 +7,13 @@ use catalog::{
     Table,
     access::Securable,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::RelationName,
+    name::relation_name,
 };
+use pg::ddl::{CreateTable, Ddl};
 use proto::wire::OperatorState;
-use sqlparser::ast::{ObjectName, Statement};
+use sqlparser::ast::ObjectName;
 
-use super::{Session, portal::Running, run::guarded};
+use super::{Session, command::SchemaStatement, portal::Running, run::guarded};
 use crate::{
     ddl::{borders, create_table},
     gateway::GatewayConfig,
@@ -56,7 +57,7 @@ impl Session {
     }
 
     /// The table is there for good when its regions are cut: what goes wrong with them is a warning.
-    async fn create_split(&mut self, create: &Arc<Statement>, split: &SplitStatement) -> SqlResult<Running> {
+    async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<Running> {
         // What is wrong with the clause is said before anything is made.
         let described = create_table::described(create, &self.snapshot())?;
         self.env_and(|env| borders::keys(&described, &split.borders, env))?;
@@ -65,7 +66,8 @@ impl Session {
             known.map(|table: Table| table.id)
         };
         let before = is_there(self);
-        let created = self.command(create, true).await?;
+        let created =
+            self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(create.clone()), "CREATE TABLE"), true).await?;
         let snapshot = self.snapshot();
         match snapshot.table(&described.schema, &described.name).cloned() {
             Some(table) if before.is_none() => {
@@ -82,7 +84,7 @@ impl Session {
     }
 
     fn split_table(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
-        let name = RelationName::new(name)?;
+        let name = relation_name(name)?;
         let snapshot = self.snapshot();
         match snapshot.resolve(name.schema.as_deref(), &name.name) {
             Ok(table) => Ok(Some(Arc::clone(table))),
@@ -93,7 +95,7 @@ impl Session {
 
     /// Of a primary key; 0A000 for a secondary index.
     fn table_of_index(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
-        let name = RelationName::new(name)?;
+        let name = relation_name(name)?;
         let snapshot = self.snapshot();
         match snapshot.table_of_index(name.schema.as_deref(), &name.name) {
             Some(table) if table.primary_key.as_ref() != Some(&name.name) => {

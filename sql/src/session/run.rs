@@ -21,7 +21,6 @@ use catalog::{
 use futures::FutureExt;
 use kv::Txn;
 use pg::{WriteKind, authority::Authority};
-use sqlparser::ast::Statement;
 
 use super::{
     Session, Step,
@@ -128,7 +127,7 @@ impl Session {
         let single = last && matches!(self.transaction.state, State::Idle);
         let has_steps = match &portal.plan.kind {
             PlanKind::Own(statement) => statement.has_steps(),
-            kind => matches!(kind, PlanKind::CreateAs(_) | PlanKind::CreateLike(_)),
+            kind => matches!(kind, PlanKind::CreateAs(_)),
         };
         let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
         loop {
@@ -146,21 +145,16 @@ impl Session {
         match portal.plan.kind.clone() {
             PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
             PlanKind::Own(statement) => statement.run(self, single).await,
-            PlanKind::Command(statement) if let Statement::CreateTable(_) = &*statement => {
-                Box::pin(self.create_table(&statement, sql, single)).await
-            }
+
             PlanKind::Command(statement) => match portal.plan.as_of.clone() {
                 None => Box::pin(self.command(&statement, single)).await,
                 Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
             },
-            PlanKind::Sequence(statement) => {
-                Box::pin(self.schema_change(SchemaStatement::Sequence(&statement), single)).await
-            }
+
             PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
             PlanKind::CreateAs(create) => {
                 self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
             }
-            PlanKind::CreateLike(create) => self.create_like(&create, sql, single).await,
 
             PlanKind::Copy(copy) => self.copy(&copy, single).await,
             PlanKind::Declare(declare) => {

@@ -135,7 +135,7 @@ impl Session {
             characters += sql[at..begin].chars().count();
             at = begin;
             let before = u32::try_from(characters).unwrap_or(0);
-            let read = own::read(text).map_err(|error| {
+            let read = own::read(text, &self.backend.database.name).map_err(|error| {
                 let ended = sql[begin + text.len()..].starts_with(';');
                 let error = if ended { error.before_semicolon(text) } else { error };
                 error.shifted(before)

@@ -8,7 +8,7 @@ use catalog::{
     name::RelationName,
     table_locks::Mode,
 };
-use sqlparser::ast::Lock;
+use pg::ddl::Lock;
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
@@ -23,7 +23,7 @@ impl Session {
     }
 
     /// LOCK TABLE. 25P01 for a `single` statement, whose lock would end at once. 55P03 with NOWAIT.
-    pub(super) async fn lock_tables(&mut self, lock: &Lock, single: bool) -> SqlResult<Running> {
+    pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<Running> {
         if single && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -31,11 +31,10 @@ impl Session {
         if self.is_past() {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
-        let mode = lock.lock_mode.as_ref().map_or(Mode::AccessExclusive, Mode::from);
-        let ask = Ask { wait: !lock.nowait, ..self.ask(&lock.to_string()) };
+        let mode = Mode::ALL[lock.mode];
+        let ask = Ask { wait: !lock.nowait, ..self.ask(sql) };
         for target in &lock.tables {
-            let name = RelationName::new(&target.name)?;
-            self.lock_table(&name, mode, &ask).await?;
+            self.lock_table(&target.name, mode, &ask).await?;
         }
         Ok(Running::done("LOCK TABLE"))
     }

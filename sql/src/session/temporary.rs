@@ -3,22 +3,14 @@
 use std::sync::Arc;
 
 use catalog::{
-    Address, Table,
-    descriptor::TEMPORARY,
-    error::{SqlError, SqlResult},
-    family::OnCommit,
-    name::quoted,
-    role::POSTGRES_OID,
+    Address, Table, descriptor::TEMPORARY, error::SqlResult, family::OnCommit, name::RelationName, role::POSTGRES_OID,
     system::oids,
 };
+use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
 
 use super::{Session, command::SchemaStatement};
-use crate::{
-    ddl::drop::Request,
-    gateway::Gateway,
-    statement::{Command, parse_one},
-};
+use crate::{ddl::drop::Request, gateway::Gateway};
 
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
@@ -43,16 +35,16 @@ impl Session {
             self.notices.truncate(notices);
         }
         let left = emptied.iter().filter(|table| self.snapshot().by_id(table.id).is_some());
-        let names = Vec::from_iter(left.map(|table| format!("ONLY {}.{}", quoted(&schema), quoted(&table.name))));
-        if names.is_empty() {
+        let tables = Vec::from_iter(
+            left.map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
+        );
+        if tables.is_empty() {
             return Ok(());
         }
-        let Command::Sql(statement) = parse_one(&format!("TRUNCATE {}", names.join(", ")))? else {
-            return Err(SqlError::internal("ON COMMIT was written out as another statement"));
-        };
+        let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // The tables may belong to any role that the session has acted as.
         let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
-        let changed = self.change_schema(SchemaStatement::Sql(&statement), false).await;
+        let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
         self.leave_frames(depth);
         changed.map(drop)
     }

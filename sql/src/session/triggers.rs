@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use catalog::error::SqlResult;
-use pg::{Event, Firing, Operation, Timing};
-use sqlparser::ast::{Statement, Truncate};
+use pg::{Event, Firing, Operation, Timing, ddl::Truncate};
 
 use super::{Session, command::SchemaStatement, portal::Running};
 use crate::{
@@ -17,11 +16,10 @@ impl Session {
     /// TRUNCATE with its triggers.
     pub(super) async fn truncate(
         &mut self,
-        statement: &Statement,
+        change: SchemaStatement<'_>,
         said: &Truncate,
         single: bool,
     ) -> SqlResult<Running> {
-        let change = SchemaStatement::Sql(statement);
         let with_triggers = |session: &Session| {
             let catalog = session.snapshot();
             let tables = truncate::tables(&catalog, said).map(|(tables, _)| tables).unwrap_or_default();

@@ -10,18 +10,20 @@
 //! PostgreSQL has no such thing and the parser does not know it: the clause is cut off here, at the first word SPLIT outside
 //! of parentheses that AT or INTO follows, and the parser gets the rest.
 
-use std::sync::Arc;
-
-use catalog::error::SqlResult;
+use catalog::error::{SqlError, SqlResult};
+use pg::ddl::{CreateTable, Ddl, Utility};
 use sqlparser::{
-    ast::{self, Expr, ObjectName},
+    ast::{Expr, ObjectName},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
     keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-use super::parse::{MAX_DEPTH, syntax};
+use super::{
+    Command, chains,
+    parse::{MAX_DEPTH, characters, parse_one, syntax},
+};
 
 /// A statement with a SPLIT clause.
 #[derive(Clone, Debug)]
@@ -50,7 +52,7 @@ pub enum Target {
         if_exists: bool,
     },
     /// A table that is created first.
-    Create(Arc<ast::Statement>),
+    Create(Box<CreateTable>),
 }
 
 /// Where.
@@ -67,18 +69,23 @@ pub enum Borders {
     },
 }
 
-/// The statement, if it has such a clause. `body`: the statement without leading blanks.
-pub fn parse(sql: &str, body: &str) -> SqlResult<Option<SplitStatement>> {
-    let says_split = |word: &str| word.eq_ignore_ascii_case("split");
-    if !body.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(says_split) {
-        return Ok(None);
-    }
+/// The statement, if it has such a clause. `database` is the session's.
+pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     // What does not even fall into tokens is reported by the usual way.
     let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location() else { return Ok(None) };
     let Some(at) = clause(&tokens) else { return Ok(None) };
     let (head, tail) = tokens.split_at(at);
-    let parsed = target(head).and_then(|target| Ok(SplitStatement { target, borders: borders(tail)? }));
-    parsed.map(Some).map_err(|error| syntax(error, sql))
+    chains::check(&tokens)?;
+    let mut parser = parser(head);
+    let target = match parser.parse_keyword(Keyword::ALTER) {
+        true => altered(parser).map_err(|error| syntax(error, sql))?,
+        false => {
+            let start = tokens[at].span.start;
+            let position = characters(sql, start.line as usize, start.column as usize).unwrap_or(1);
+            created(&String::from_iter(sql.chars().take(position as usize - 1)), database)?
+        }
+    };
+    Ok(Some(SplitStatement { target, borders: borders(tail).map_err(|error| syntax(error, sql))? }))
 }
 
 fn is_word(token: &TokenWithSpan, word: &str) -> bool {
@@ -114,16 +121,20 @@ fn end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
     parser.expect_token(&Token::EOF).map(drop)
 }
 
-fn target(head: &[TokenWithSpan]) -> Result<Target, ParserError> {
-    let mut parser = parser(head);
-    if !parser.parse_keyword(Keyword::ALTER) {
-        let statement = parser.parse_statement()?;
-        end(&mut parser)?;
-        return match statement {
-            ast::Statement::CreateTable(_) => Ok(Target::Create(Arc::new(statement))),
-            _ => Err(ParserError::ParserError("SPLIT belongs to CREATE TABLE, ALTER TABLE or ALTER INDEX".into())),
-        };
+/// The CREATE TABLE before the clause.
+fn created(sql: &str, database: &str) -> SqlResult<Target> {
+    if let Command::Utility(parsed) = parse_one(sql)?
+        && let Some(Utility::Ddl(ddl)) =
+            Utility::of(&parsed, database).map_err(|error| SqlError::located(error, sql))?
+        && let Ddl::CreateTable(create) = *ddl
+    {
+        return Ok(Target::Create(Box::new(create)));
     }
+    Err(SqlError::syntax("syntax error: SPLIT belongs to CREATE TABLE, ALTER TABLE or ALTER INDEX"))
+}
+
+/// The relation behind ALTER.
+fn altered(mut parser: Parser<'_>) -> Result<Target, ParserError> {
     let table = parser.parse_keyword(Keyword::TABLE);
     if !table {
         parser.expect_keyword(Keyword::INDEX)?;
@@ -169,7 +180,7 @@ mod tests {
     use catalog::error::SqlState;
 
     fn one(sql: &str) -> SplitStatement {
-        parse(sql, sql).expect("it parses").expect("it has a clause")
+        parse(sql, "postgres").expect("it parses").expect("it has a clause")
     }
 
     #[test]
@@ -186,7 +197,7 @@ mod tests {
         assert_eq!((low.to_string(), high.to_string()), ("0".into(), "10 + 5".into()));
         assert!(matches!(one("ALTER TABLE t SPLIT INTO 4").borders, Borders::Into { regions: 4, between: None }));
         for other in ["CREATE TABLE split (at int)", "ALTER TABLE split ADD COLUMN at int", "SELECT 'split at' AS x"] {
-            assert!(parse(other, other).expect("it parses").is_none(), "{other}");
+            assert!(parse(other, "postgres").expect("it parses").is_none(), "{other}");
         }
     }
 
@@ -202,7 +213,7 @@ mod tests {
             "ALTER TABLE t SPLIT INTO 3 rest",
             "DROP TABLE t SPLIT INTO 3",
         ] {
-            assert_eq!(parse(sql, sql).expect_err(sql).sqlstate, SqlState::SYNTAX_ERROR, "{sql}");
+            assert_eq!(parse(sql, "postgres").expect_err(sql).sqlstate, SqlState::SYNTAX_ERROR, "{sql}");
         }
     }
 }

@@ -5,8 +5,9 @@
 
 use catalog::error::{SqlError, SqlResult};
 use sqlparser::{
+    dialect::PostgreSqlDialect,
     keywords::Keyword,
-    tokenizer::{Token, TokenWithSpan},
+    tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
 /// Most operators, and most casts, along a path. DataFusion's planner takes time cubic in their number.
@@ -107,6 +108,20 @@ impl Groups {
 
 /// 54001 for a statement with too long a chain. The count errs on the high side.
 pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
+    check_scaled(tokens, 1)
+}
+
+/// 54001 for a text with a chain of more than `factor` times the usual limit.
+pub fn check_text(sql: &str, factor: usize) -> SqlResult<()> {
+    if sql.len() <= MAX_TERMS * factor {
+        return Ok(());
+    }
+    // The grammar reports lexical errors.
+    let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location();
+    tokens.map_or(Ok(()), |tokens| check_scaled(&tokens, factor))
+}
+
+fn check_scaled(tokens: &[TokenWithSpan], factor: usize) -> SqlResult<()> {
     let (mut groups, mut sets, mut follows_period) = (Groups::default(), 0, false);
     for token in tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
         match token {
@@ -138,8 +153,8 @@ pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     }
     (0..groups.outer.len()).for_each(|_| groups.close());
     groups.present.end_item();
-    let is_long = groups.present.longest.iter().zip(LIMITS).any(|(length, limit)| *length > limit);
-    if is_long || sets > MAX_SET_OPERATIONS { Err(SqlError::too_complex()) } else { Ok(()) }
+    let is_long = groups.present.longest.iter().zip(LIMITS).any(|(length, limit)| *length > limit * factor);
+    if is_long || sets > MAX_SET_OPERATIONS * factor { Err(SqlError::too_complex()) } else { Ok(()) }
 }
 
 /// Neither a word, nor a value, nor punctuation.
@@ -164,7 +179,6 @@ fn is_operator(token: &Token) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use sqlparser::{dialect::PostgreSqlDialect, tokenizer::Tokenizer};
 
     use super::*;
 

@@ -2,21 +2,14 @@
 
 pub mod as_of;
 pub mod borders;
-mod chains;
-pub mod constraints;
+pub mod chains;
 pub mod copy;
-pub mod create_as;
 pub mod cursor;
-pub mod deferrable;
 pub mod inner;
 pub mod locate;
-pub mod materialized;
 pub mod parse;
-pub mod partition_columns;
 pub mod regrouped;
-mod respelled;
 pub mod row_lock;
-pub mod sequence;
 pub mod split;
 pub mod type_names;
 
@@ -27,14 +20,10 @@ use sqlparser::ast;
 
 pub use as_of::{Moment, NEARBY};
 pub use borders::SplitStatement;
-pub use constraints::ConstraintsStatement;
 pub use copy::CopyStatement;
-pub use create_as::CreateAs;
 pub use cursor::DeclareStatement;
 pub use inner::{ExplainStatement, InnerStatement, PrepareStatement};
-pub use materialized::MaterializedStatement;
 pub use parse::parse_one;
-pub use sequence::SequenceStatement;
 pub use split::split;
 
 /// 42P02 for a text with parameters where none can have a value.
@@ -58,9 +47,9 @@ pub enum Command {
     /// A statement about objects that are neither tables nor sequences, which the crate `pg` runs; its tag.
     Define(&'static str),
     /// CREATE TABLE AS, SELECT INTO.
-    CreateAs(Arc<CreateAs>),
-    /// CREATE TABLE with LIKE.
-    CreateLike(Arc<pg::CreateLike>),
+    CreateAs(Arc<pg::ddl::CreateTableAs>),
+    /// DDL, or another statement that is not about rows and that only PostgreSQL's grammar reads. The session dispatches on its node.
+    Utility(Arc<pg::Parsed>),
     /// What sqlparser understands.
     Sql(Arc<ast::Statement>),
     /// The same at a time of the past: a query, BEGIN or SET TRANSACTION; its text without the time.
@@ -75,6 +64,4 @@ pub enum Command {
     Fetch(Arc<pg::Fetch>),
     /// COPY.
     Copy(Arc<CopyStatement>),
-    /// CREATE or ALTER SEQUENCE, which we parse ourselves.
-    Sequence(Arc<SequenceStatement>),
 }

@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::settings::{ModeScope, TransactionModes};
 use sqlparser::{
     ast,
     dialect::PostgreSqlDialect,
-    keywords::Keyword,
     parser::{Parser, ParserError},
-    tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace},
+    tokenizer::Tokenizer,
 };
 
-use super::{
-    Command, as_of, chains, copy, create_as, cursor, deferrable, inner, partition_columns, regrouped, respelled,
-    row_lock, sequence, split::skip_blank,
-};
+use super::{Command, as_of, chains, copy, cursor, inner, regrouped, row_lock, split::skip_blank};
 
 /// Stack that a thread needs which runs sessions: parser, planner and expressions recurse as deep as a statement is nested, and
 /// the bounds below are what this much stack holds in a debug build.
@@ -23,6 +20,8 @@ pub const THREAD_STACK_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.
 pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
+/// A definition's chains of operators may be so many times as long as a query's. The stack bounds them, and no planner does.
+const DEFINITION_CHAIN_FACTOR: usize = 10;
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     if sql.len() <= MAX_STATEMENT_BYTES {
@@ -47,26 +46,11 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     }
     let word_len = body.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(body.len());
     match body[..word_len].to_ascii_uppercase().as_str() {
-        "CREATE" | "ALTER" | "DROP" | "COMMENT" if defines(body).is_some() => {
-            return defines(body).map_or(Ok(Command::Empty), |tag| Ok(Command::Define(tag)));
+        "CREATE" | "ALTER" | "DROP" | "COMMENT" | "TRUNCATE" | "LOCK" | "REFRESH" | "GRANT" | "REVOKE" | "REASSIGN" => {
+            return chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql));
         }
         "COPY" => return copy::parse(sql).map(|copy| Command::Copy(Arc::new(copy))),
         "ABORT" => return statement(&format!("ROLLBACK{}", &body[word_len..]), sql),
-        verb @ ("CREATE" | "ALTER") => {
-            if verb == "CREATE"
-                && let Some(create) = create_of_others(sql)?
-            {
-                return Ok(create);
-            }
-            if let Some(sequence) = sequence::parse(sql, body)? {
-                return Ok(Command::Sequence(Arc::new(sequence)));
-            }
-        }
-        "INSERT" => {
-            if let Some((overriding, rest)) = sequence::overriding(sql) {
-                return Ok(overridden(statement(&rest, sql)?, overriding));
-            }
-        }
         "PREPARE" => return inner::prepare(sql).map(|prepare| Command::Prepare(Arc::new(prepare))),
         "EXPLAIN" => return inner::explain(sql).map(|explain| Command::Explain(Arc::new(explain))),
 
@@ -75,227 +59,114 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
             let fetch = pg::Fetch::parse(sql).map_err(|error| SqlError::located(error, sql))?;
             return Ok(Command::Fetch(Arc::new(fetch)));
         }
-        "CALL" | "DO" | "MERGE" => return by_grammar(sql, ParserError::ParserError(String::new())),
-        "SELECT" | "WITH" => {
-            if let Some(create) = create_as::parse_into(sql)? {
-                return Ok(Command::CreateAs(Arc::new(create)));
-            }
-        }
+        "CALL" | "DO" | "MERGE" => return by_grammar(sql),
         _ => {}
     }
     statement(sql, sql)
 }
 
-/// CREATE TABLE whose columns are those of a query or of other tables.
-fn create_of_others(sql: &str) -> SqlResult<Option<Command>> {
-    if let Some(create) = create_as::parse(sql)? {
-        return Ok(Some(Command::CreateAs(Arc::new(create))));
-    }
-    if !sql.as_bytes().windows(4).any(|word| word.eq_ignore_ascii_case(b"like")) {
-        return Ok(None);
-    }
-    // What is wrong with it is said by the parser of the others.
-    Ok(pg::CreateLike::parse(sql).ok().flatten().map(|create| Command::CreateLike(Arc::new(create))))
-}
-
-/// The tag of a DROP, or of another statement about objects that are neither tables nor sequences.
-fn defines(body: &str) -> Option<&'static str> {
-    const KINDS: [(&str, [&str; 3]); 12] = [
-        ("VIEW", ["CREATE VIEW", "ALTER VIEW", "DROP VIEW"]),
-        ("FUNCTION", ["CREATE FUNCTION", "ALTER FUNCTION", "DROP FUNCTION"]),
-        ("PROCEDURE", ["CREATE PROCEDURE", "ALTER PROCEDURE", "DROP PROCEDURE"]),
-        ("ROUTINE", ["CREATE ROUTINE", "ALTER ROUTINE", "DROP ROUTINE"]),
-        ("AGGREGATE", ["CREATE AGGREGATE", "ALTER AGGREGATE", "DROP AGGREGATE"]),
-        ("TYPE", ["CREATE TYPE", "ALTER TYPE", "DROP TYPE"]),
-        ("DOMAIN", ["CREATE DOMAIN", "ALTER DOMAIN", "DROP DOMAIN"]),
-        ("SCHEMA", ["CREATE SCHEMA", "ALTER SCHEMA", "DROP SCHEMA"]),
-        ("RULE", ["CREATE RULE", "ALTER RULE", "DROP RULE"]),
-        ("TRIGGER", ["CREATE TRIGGER", "ALTER TRIGGER", "DROP TRIGGER"]),
-        ("EXTENSION", ["CREATE EXTENSION", "ALTER EXTENSION", "DROP EXTENSION"]),
-        ("OPERATOR", ["CREATE OPERATOR", "ALTER OPERATOR", "DROP OPERATOR"]),
-    ];
-    let mut words = body.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty());
-    let verb = words.next()?.to_ascii_uppercase();
-    let verb = ["CREATE", "ALTER", "DROP"].iter().position(|known| *known == verb);
-    let Some(verb) = verb else { return Some("COMMENT") };
-    let kind = words
-        .by_ref()
-        .map(str::to_ascii_uppercase)
-        .find(|word| !matches!(word.as_str(), "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "RECURSIVE" | "CONSTRAINT"))?;
-    // Of an operator class.
-    let is_part = matches!(words.next().map(str::to_ascii_uppercase).as_deref(), Some("CLASS" | "FAMILY"));
-    let known = KINDS.iter().find(|(known, _)| *known == kind && !(kind == "OPERATOR" && is_part));
-    let relations = ["DROP TABLE", "DROP INDEX", "DROP SEQUENCE", "DROP MATERIALIZED VIEW"];
-    let dropped = relations.into_iter().find(|tag| verb == 2 && tag.split(' ').nth(1) == Some(&kind));
-    known.map(|(_, tags)| tags[verb]).or(dropped)
-}
-
-/// CREATE INDEX … ON ONLY as CREATE INDEX ASYNC … ON: the parser does not know the one, and PostgreSQL not the other.
-fn on_only(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let solid: Vec<usize> = (0..tokens.len()).filter(|at| !is_blank(&tokens[*at])).collect();
-    let keyword = |at: usize| match solid.get(at).map(|at| &tokens[*at].token) {
-        Some(Token::Word(word)) => word.keyword,
-        _ => Keyword::NoKeyword,
-    };
-    let first = if keyword(1) == Keyword::UNIQUE { 2 } else { 1 };
-    if keyword(first) != Keyword::INDEX {
-        return tokens;
-    }
-    let behind = if keyword(first + 1) == Keyword::CONCURRENTLY { first + 1 } else { first };
-    let on = (behind + 1..solid.len()).find(|at| keyword(*at) == Keyword::ON);
-    let only = on.map(|on| on + 1).filter(|at| keyword(*at) == Keyword::ONLY).map(|at| solid[at]);
-    // An index may be called so.
-    if keyword(behind + 1) == Keyword::ASYNC {
-        tokens[solid[behind + 1]].token = Token::make_word("async", Some('"'));
-    }
-    let behind = solid[behind] + 1;
-    if let Some(only) = only {
-        tokens.remove(only);
-        let said = [Token::Whitespace(Whitespace::Space), Token::make_word("async", None)].map(TokenWithSpan::wrap);
-        tokens.splice(behind..behind, said);
-    }
-    tokens
-}
-
-fn is_blank(token: &TokenWithSpan) -> bool {
-    matches!(token.token, Token::Whitespace(_))
-}
-
-/// CREATE SEQUENCE for CREATE UNLOGGED SEQUENCE: all sequences outlive a crash.
-fn logged(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let solid = Vec::from_iter((0..tokens.len()).filter(|at| !is_blank(&tokens[*at])).take(3));
-    let is = |at: usize, keyword| matches!(&tokens[at].token, Token::Word(word) if word.keyword == keyword);
-    if let [_, second, third] = solid[..]
-        && is(second, Keyword::UNLOGGED)
-        && is(third, Keyword::SEQUENCE)
-    {
-        tokens.remove(second);
-    }
-    tokens
-}
-
-fn overridden(command: Command, overriding: sequence::Overriding) -> Command {
-    let Command::Sql(mut statement) = command else { return command };
-    if let ast::Statement::Insert(insert) = Arc::make_mut(&mut statement) {
-        overriding.keep(insert);
-    }
-    Command::Sql(statement)
-}
-
-/// Makes `OPERATOR(public.=) ANY` into `= ANY`. Dumps have the first form, which sqlparser does not read.
-///
-/// The expressions of a table find their operators in all schemas. An operator of `pg_catalog` keeps its schema.
-fn bare_list_operators(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let is =
-        |at: usize, word: &str| matches!(&tokens[at].token, Token::Word(said) if said.value.eq_ignore_ascii_case(word));
-    let seen: Vec<usize> = (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))).collect();
-    let mut gone = Vec::new();
-    for run in seen.windows(7) {
-        if let [operator, open, schema, period, _, close, list] = *run
-            && is(operator, "operator")
-            && !is(schema, "pg_catalog")
-            && (is(list, "any") || is(list, "all"))
-        {
-            gone.extend([operator, open, schema, period, close]);
-        }
-    }
-    tokens.into_iter().enumerate().filter(|(at, _)| !gone.contains(at)).map(|(_, token)| token).collect()
-}
-
-/// Parses tokens. CREATE and ALTER get a second try with plain spellings, if PostgreSQL's grammar takes them.
-fn read(tokens: Vec<TokenWithSpan>, first_word: &str, sql: &str) -> Result<Vec<ast::Statement>, ParserError> {
-    let parse = |tokens| {
-        Parser::new(&PostgreSqlDialect {})
-            .with_recursion_limit(MAX_DEPTH)
-            .with_tokens_with_locations(tokens)
-            .parse_statements()
-    };
-    let again = ["create", "alter"].iter().any(|verb| first_word.eq_ignore_ascii_case(verb)).then(|| tokens.clone());
-    parse(tokens).or_else(|error| match again {
-        Some(tokens) if nesting(sql) <= MAX_DEPTH && pg::parse(sql).is_ok() => parse(respelled::plain(tokens)),
-        _ => Err(error),
-    })
-}
-
 /// `parsed` is what the parser reads, `sql` what the client wrote: positions are counted in it.
 fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
-    let tokens = Tokenizer::new(&dialect, parsed).tokenize_with_location();
-    let mut tokens = match tokens {
-        Ok(tokens) => tokens,
-        Err(error) => return by_grammar(sql, error.into()),
-    };
+    let Ok(mut tokens) = Tokenizer::new(&dialect, parsed).tokenize_with_location() else { return by_grammar(sql) };
     tokens = regrouped::plainly_called(regrouped::spelled_out(tokens));
     chains::check(&tokens)?;
     let mut moment = None;
     if as_of::may_look_back(parsed) {
         (tokens, moment) = as_of::take(tokens)?;
     }
-    let first_word: String = skip_blank(parsed).chars().take_while(char::is_ascii_alphabetic).collect();
-    if deferrable::may_have(&first_word.to_ascii_uppercase()) {
-        tokens = deferrable::left_out(tokens);
-    }
-    if first_word.eq_ignore_ascii_case("CREATE") {
-        tokens = partition_columns::typed(on_only(logged(bare_list_operators(tokens))));
-    }
-    if first_word.eq_ignore_ascii_case("ALTER") {
-        tokens = bare_list_operators(tokens);
-    }
+    let past = moment.map(|(moment, clause)| (moment, as_of::left_out(sql, clause)));
     let mut locks = Vec::new();
     if row_lock::may_lock(parsed) {
         (tokens, locks) = row_lock::take(tokens)?;
     }
-    if let Some(ordered) = sequence::ordered(parsed, &tokens) {
-        tokens = ordered;
-    }
-    let mut statements = match read(tokens, &first_word, sql) {
+    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens);
+    let mut statements = match parser.parse_statements() {
         Ok(statements) => statements.into_iter(),
-        Err(error) => return by_grammar(sql, error),
+        Err(ParserError::RecursionLimitExceeded) => return Err(SqlError::too_complex()),
+        Err(_) => match past.as_ref().map(|(_, text)| by_grammar(text)) {
+            Some(Ok(Command::Sql(begin))) => vec![Arc::unwrap_or_clone(begin)].into_iter(),
+            _ => return by_grammar(sql),
+        },
     };
-    match (statements.next(), statements.next()) {
-        (None, _) => Ok(Command::Empty),
-        (Some(mut one), None) => {
-            regrouped::regroup(&mut one)?;
-            if let ast::Statement::Update(update) = &mut one {
-                update.assignments = single_assignments(std::mem::take(&mut update.assignments));
-            }
-            if !locks.is_empty() {
-                let query = row_lock::query_of(&mut one);
-                let query = query.ok_or_else(|| SqlError::syntax("syntax error at or near \"FOR\""))?;
-                query.locks = locks.into_iter().map(row_lock::encoded).collect();
-            }
-            match moment {
-                None => Ok(Command::Sql(Arc::new(one))),
-                Some((moment, said)) if may_be_past(&one) => {
-                    let text = as_of::left_out(sql, said);
-                    Ok(Command::AsOf(Arc::new(moment), Arc::new(one), text.into()))
-                }
-                Some(_) => {
-                    Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME is for SELECT, BEGIN and SET TRANSACTION")
-                        .with_hint("Other statements are run behind BEGIN AS OF SYSTEM TIME."))
-                }
-            }
-        }
-        (Some(_), Some(_)) => Err(SqlError::syntax("cannot insert multiple commands into a prepared statement")),
+    let mut one = match (statements.next(), statements.next()) {
+        (None, _) => return Ok(Command::Empty),
+        (Some(ast::Statement::Query(query)), None) if has_into(&query.body) => return by_grammar(sql),
+        (Some(one), None) => one,
+        (Some(_), Some(_)) => return Err(several_commands()),
+    };
+    regrouped::regroup(&mut one)?;
+    if let ast::Statement::Update(update) = &mut one {
+        update.assignments = single_assignments(std::mem::take(&mut update.assignments));
+    }
+    if !locks.is_empty() {
+        let query = row_lock::query_of(&mut one);
+        let query = query.ok_or_else(|| SqlError::syntax("syntax error at or near \"FOR\""))?;
+        query.locks = locks.into_iter().map(row_lock::encoded).collect();
+    }
+    match past {
+        None => Ok(Command::Sql(Arc::new(one))),
+        Some((moment, text)) if may_be_past(&one) => Ok(Command::AsOf(Arc::new(moment), Arc::new(one), text.into())),
+        Some(_) => Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME is for SELECT, BEGIN and SET TRANSACTION")
+            .with_hint("Other statements are run behind BEGIN AS OF SYSTEM TIME.")),
     }
 }
 
-/// What the parser does not read may be PostgreSQL's all the same: its own grammar says so, or what is wrong.
-fn by_grammar(sql: &str, error: ParserError) -> SqlResult<Command> {
-    if matches!(error, ParserError::RecursionLimitExceeded) || nesting(sql) > MAX_DEPTH {
-        return Err(SqlError::too_complex());
+/// The query is a SELECT INTO.
+fn has_into(body: &ast::SetExpr) -> bool {
+    match body {
+        ast::SetExpr::Select(select) => select.into.is_some(),
+        ast::SetExpr::SetOperation { left, .. } => has_into(left),
+        ast::SetExpr::Query(query) => has_into(&query.body),
+        _ => false,
     }
-    let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    match parsed.as_slice() {
-        [one] if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Ok(Command::Rows),
-        [one] => Err(match first_words(one.text()) {
-            words if words.ends_with(" TABLE") || words.ends_with(" INDEX") => syntax(error, sql)
-                .position
-                .into_iter()
-                .fold(SqlError::unsupported(format!("this form of {words}")), SqlError::with_position),
-            words => SqlError::unsupported(words),
+}
+
+fn several_commands() -> SqlError {
+    SqlError::syntax("cannot insert multiple commands into a prepared statement")
+}
+
+/// Parses with PostgreSQL's grammar: all DDL, and each statement that sqlparser declines.
+fn by_grammar(sql: &str) -> SqlResult<Command> {
+    check_size(sql)?;
+    let mut all = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    Ok(match all.pop() {
+        None => Command::Empty,
+        Some(_) if !all.is_empty() => return Err(several_commands()),
+        Some(one) if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Command::Rows,
+        Some(one) => match TransactionModes::of(&one) {
+            Some(modes) => Command::Sql(Arc::new(transaction_control(&modes))),
+            None => Command::Utility(Arc::new(one)),
+        },
+    })
+}
+
+/// BEGIN or SET TRANSACTION as the session runs it. sqlparser declines these statements when they have DEFERRABLE.
+fn transaction_control(statement: &TransactionModes) -> ast::Statement {
+    use ast::{TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode};
+    let level = statement.isolation.as_deref().map(|level| match level {
+        "serializable" => Level::Serializable,
+        "repeatable read" => Level::RepeatableRead,
+        "read uncommitted" => Level::ReadUncommitted,
+        _ => Level::ReadCommitted,
+    });
+    let access = statement.read_only.map(|read_only| if read_only { Access::ReadOnly } else { Access::ReadWrite });
+    let modes = level.map(Mode::IsolationLevel).into_iter().chain(access.map(Mode::AccessMode)).collect();
+    match statement.scope {
+        ModeScope::Begin => ast::Statement::StartTransaction {
+            modes,
+            begin: true,
+            transaction: None,
+            modifier: None,
+            statements: Vec::new(),
+            exception: None,
+            has_end_keyword: false,
+        },
+        scope => ast::Statement::Set(ast::Set::SetTransaction {
+            modes,
+            snapshot: None,
+            session: scope == ModeScope::Session,
         }),
-        _ => Err(syntax(error, sql)),
     }
 }
 
@@ -311,11 +182,6 @@ fn nesting(sql: &str) -> usize {
         deepest = deepest.max(depth);
     }
     deepest
-}
-
-fn first_words(text: &str) -> String {
-    let words: Vec<String> = text.split_whitespace().take(2).map(str::to_uppercase).collect();
-    words.join(" ")
 }
 
 /// What AS OF SYSTEM TIME may stand behind.

@@ -1,14 +1,13 @@
 //! Type names of the parser as PostgreSQL types.
 
 use catalog::{
-    CatalogSnapshot, database,
+    database,
     error::{SqlError, SqlResult, SqlState},
     name::folded,
-    system::oids,
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
 use sqlparser::{
-    ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, Ident, ObjectName, TimezoneInfo},
+    ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, TimezoneInfo},
     dialect::PostgreSqlDialect,
     parser::Parser,
     tokenizer::Token,
@@ -52,33 +51,6 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
         }
         other => return of_postgresql(&other.to_string()),
     })
-}
-
-/// The same for a column. A user's type on the search path comes before a type of that name in any other schema.
-pub fn on_path(data_type: &DataType, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
-    let of_rows = |error: SqlError| match oids::relation(catalog, data_type.to_string().trim_end_matches("[]")) {
-        Ok(_) if error.sqlstate == SqlState::UNDEFINED_OBJECT => {
-            SqlError::unsupported("a column with the row type of a table or a view")
-        }
-        _ => error,
-    };
-    let (found, mut said) = (column_type(data_type).map_err(of_rows)?, data_type.clone());
-    let mut element = &mut said;
-    while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = element {
-        element = inner;
-    }
-    let (DataType::Custom(name, _), Some(_)) = (element, pg::oids::object_of(found.pg_type.oid())) else {
-        return Ok(found);
-    };
-    let Some(own) = name.0.first().and_then(|part| part.as_ident()).filter(|_| name.0.len() == 1).map(folded) else {
-        return Ok(found);
-    };
-    let Some(first) = catalog.searched().schemas().find_map(|schema| catalog.named(pg::ObjectKind::Type, schema, &own))
-    else {
-        return Ok(found);
-    };
-    *name = ObjectName::from(vec![Ident::with_quote('"', &first.schema), Ident::with_quote('"', own)]);
-    column_type(&said)
 }
 
 /// A type that the parser's words are not needed for. 42704.

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use sqlparser::ast::LockTableMode;
-
 /// How a table is locked, in PostgreSQL's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
@@ -73,21 +71,6 @@ impl Mode {
             ShareRowExclusive => "ShareRowExclusiveLock",
             Exclusive => "ExclusiveLock",
             AccessExclusive => "AccessExclusiveLock",
-        }
-    }
-}
-
-impl From<&LockTableMode> for Mode {
-    fn from(mode: &LockTableMode) -> Self {
-        match mode {
-            LockTableMode::AccessShare => AccessShare,
-            LockTableMode::RowShare => RowShare,
-            LockTableMode::RowExclusive => RowExclusive,
-            LockTableMode::ShareUpdateExclusive => ShareUpdateExclusive,
-            LockTableMode::Share => Share,
-            LockTableMode::ShareRowExclusive => ShareRowExclusive,
-            LockTableMode::Exclusive => Exclusive,
-            LockTableMode::AccessExclusive => AccessExclusive,
         }
     }
 }

@@ -14,22 +14,11 @@ use pg::{
     policy::PolicyAction,
 };
 
-use super::{OwnStatement, shared};
+use super::OwnStatement;
 use crate::{
     ddl::{Pending, drop::Request, grant, owner, policy},
     session::{Session, command::SchemaStatement, portal::Running, settings::SEARCH_PATH},
 };
-
-/// Each of these statements has one of these words.
-const WORDS: [&str; 6] = ["grant", "revoke", "owner", "owned", "policy", "schema"];
-
-pub(super) fn read(sql: &str, body: &str) -> SqlResult<Option<Arc<dyn OwnStatement>>> {
-    let body = body.to_ascii_lowercase();
-    match WORDS.iter().any(|word| body.contains(word)) {
-        true => Ok(AccessStatement::parse(sql)?.map(shared)),
-        false => Ok(None),
-    }
-}
 
 impl OwnStatement for AccessStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {

@@ -5,42 +5,34 @@ use std::sync::Arc;
 use catalog::{
     access::Securable,
     error::{SqlError, SqlResult, SqlState},
-    name::quoted,
+    name::RelationName,
     system::{functions, oids},
     types::Datum,
 };
 use futures::future::BoxFuture;
-use pg::Shown;
-use sqlparser::ast::{ObjectName, Statement};
+use pg::{
+    Shown,
+    ddl::{CreateTableAs, Refresh},
+};
 
 use super::OwnStatement;
 use crate::{
     ddl::materialized::{self, Change},
     session::{Session, command::SchemaStatement, create_as::Made, portal::Running},
-    statement::{CreateAs, MaterializedStatement},
 };
 
-impl OwnStatement for MaterializedStatement {
+/// CREATE MATERIALIZED VIEW.
+#[derive(Debug)]
+pub(super) struct CreateMaterializedView(pub CreateTableAs);
+
+impl OwnStatement for CreateMaterializedView {
     fn has_steps(&self) -> bool {
         true
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             session.open(false)?;
-            let tag = match self {
-                MaterializedStatement::Create(create) => session.create_materialized(create).await?,
-                MaterializedStatement::Refresh { name, concurrently, with_data } => {
-                    session.refresh(name, *concurrently, *with_data).await?;
-                    "REFRESH MATERIALIZED VIEW".to_owned()
-                }
-                MaterializedStatement::Alter(statement) => {
-                    if let Statement::AlterTable(alter) = &**statement {
-                        materialized::resolve(&session.snapshot(), &alter.name)?;
-                    }
-                    session.schema_change(SchemaStatement::Sql(statement), false).await?;
-                    "ALTER MATERIALIZED VIEW".to_owned()
-                }
-            };
+            let tag = session.create_materialized(&self.0).await?;
             if single {
                 session.commit().await?;
             }
@@ -49,29 +41,36 @@ impl OwnStatement for MaterializedStatement {
     }
 }
 
+impl OwnStatement for Refresh {
+    fn has_steps(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            session.open(false)?;
+            session.refresh(&self.name, self.concurrently, self.with_data).await?;
+            if single {
+                session.commit().await?;
+            }
+            Ok(Running::done("REFRESH MATERIALIZED VIEW"))
+        })
+    }
+}
+
 impl Session {
-    async fn create_materialized(&mut self, create: &CreateAs) -> SqlResult<String> {
+    async fn create_materialized(&mut self, create: &CreateTableAs) -> SqlResult<String> {
         const EMPTY: &str = "CREATE MATERIALIZED VIEW";
-        let made = self.make_and_fill(create, (&[], &[])).await?;
-        if made == Made::Nothing {
-            return Ok(EMPTY.to_owned());
-        }
-        let change = Change::Close {
-            name: &create.name,
-            query: Some((&create.query, &create.columns)),
-            populated: create.with_data,
-        };
-        self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        let made = self.make_and_fill(create, (&[], &[]), true).await?;
         Ok(if let Made::Filled(count) = made { format!("SELECT {count}") } else { EMPTY.to_owned() })
     }
 
-    async fn refresh(&mut self, name: &ObjectName, concurrently: bool, with_data: bool) -> SqlResult<()> {
+    async fn refresh(&mut self, name: &RelationName, concurrently: bool, with_data: bool) -> SqlResult<()> {
         let snapshot = self.snapshot();
         let table = materialized::resolve(&snapshot, name).map_err(|error| match error.sqlstate {
             SqlState::WRONG_OBJECT_TYPE => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, error.message.as_str()),
             _ => error,
         })?;
-        let shown = format!("{}.{}", quoted(&table.schema), quoted(&table.name));
+        let shown = RelationName::qualified(&table.schema, &table.name);
         if concurrently {
             if !with_data {
                 let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";

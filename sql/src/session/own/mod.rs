@@ -1,27 +1,24 @@
-//! Statements that the session runs by itself, without a plan. A new one is a file here, and a line of [`READERS`].
+//! Statements that the session runs by itself, without a plan. A new one is a file here, and a line of [`READERS`] or of `ddl::dispatch`.
 
 mod access;
 mod database;
+mod ddl;
 mod maintenance;
 mod materialized;
 mod two_phase;
 
 use std::{fmt, sync::Arc};
 
-use catalog::error::{SqlError, SqlResult};
+use catalog::error::{SqlResult, SqlState};
 use futures::future::BoxFuture;
 use pg::{
-    TableChange::{Hint, Move},
-    alter_table::Step,
+    ddl::SetConstraints,
     domains::AlterDomain,
     settings::{Assignment, SetRole},
 };
 
 use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
-use crate::statement::{
-    self, Command, ConstraintsStatement, SplitStatement, borders, constraints, parse::check_size, parse_one,
-    split::skip_blank,
-};
+use crate::statement::{Command, SplitStatement, borders, parse::check_size, parse_one, split::skip_blank};
 
 /// What such a statement does.
 pub trait OwnStatement: fmt::Debug + Send + Sync {
@@ -44,34 +41,18 @@ pub(super) enum Read {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
 /// By the words that they may begin with.
-const READERS: [(&[&str], Reader); 11] = [
+const READERS: [(&[&str], Reader); 3] = [
     (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
-    (&["GRANT", "REVOKE", "REASSIGN", "CREATE", "ALTER", "DROP", "COMMENT"], access::read),
     (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
-    (&["ALTER"], |sql, _| Ok(pg::AlterTable::parse(sql)?.map(shared))),
-    (&["ALTER"], |sql, _| Ok(AlterDomain::parse(sql)?.map(shared))),
-    (&["CREATE", "REFRESH", "ALTER"], |sql, _| Ok(statement::materialized::parse(sql)?.map(shared))),
-    (&["SET"], |sql, body| Ok(constraints::parse(sql, body)?.map(shared))),
-    (&["CREATE", "ALTER"], |sql, body| Ok(borders::parse(sql, body)?.map(shared))),
-    (&["CREATE", "ALTER", "DROP", "COMMENT"], |sql, body| match pg::DatabaseStatement::is_begun_by(body) {
-        true => Ok(pg::DatabaseStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
-        false => Ok(None),
-    }),
-    (&["CREATE", "ALTER", "DROP", "GRANT", "REVOKE", "COMMENT"], |sql, body| {
-        match pg::RoleStatement::is_begun_by(body) {
-            true => Ok(pg::RoleStatement::parse(sql).map_err(|error| SqlError::located(error, sql))?.map(shared)),
-            false => Ok(None),
-        }
-    }),
 ];
 
 fn shared<T: OwnStatement + 'static>(statement: T) -> Arc<dyn OwnStatement> {
     Arc::new(statement)
 }
 
-/// Reads one statement. 42601 and 0A000.
-pub(super) fn read(sql: &str) -> SqlResult<Read> {
+/// Reads one statement of a session in `database`. 42601 and 0A000.
+pub(super) fn read(sql: &str, database: &str) -> SqlResult<Read> {
     let body = skip_blank(sql);
     let word = body.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default().to_ascii_uppercase();
     for (_, reader) in READERS.iter().filter(|(words, _)| words.contains(&word.as_str())) {
@@ -80,10 +61,17 @@ pub(super) fn read(sql: &str) -> SqlResult<Read> {
             return Ok(Read::Own(own));
         }
     }
-    parse_one(sql).map(Read::Command)
+    match parse_one(sql) {
+        Ok(Command::Utility(parsed)) => Ok(ddl::read(&parsed, sql, database)),
+        // PostgreSQL's grammar has no SPLIT clause.
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "CREATE" | "ALTER") => {
+            borders::parse(sql, database)?.map(|split| Read::Own(shared(split))).ok_or(error)
+        }
+        other => other.map(Read::Command),
+    }
 }
 
-impl OwnStatement for ConstraintsStatement {
+impl OwnStatement for SetConstraints {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(session.set_constraints(self))
     }
@@ -106,34 +94,6 @@ impl OwnStatement for pg::RoleStatement {
                 session.settings.clone().set(name, value)?;
             }
             session.schema_change(SchemaStatement::Role(self), single).await
-        })
-    }
-}
-
-impl OwnStatement for pg::AlterTable {
-    fn has_steps(&self) -> bool {
-        true
-    }
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
-        Box::pin(async move {
-            for step in &self.steps {
-                match step {
-                    Step::Read(pg::TableAction { table: (schema, name), change: Move(_) | Hint(_), text, .. })
-                        if let Some(view) = session.snapshot().view(schema.as_deref(), name) =>
-                    {
-                        let text = format!("ALTER VIEW {}.{} {text}", pg::quoted(&view.schema), pg::quoted(&view.name));
-                        session.run_utility(&text).await.map_err(SqlError::without_position)?;
-                    }
-                    Step::Read(action) => drop(
-                        session.schema_change(SchemaStatement::Action(action), single && self.steps.len() == 1).await?,
-                    ),
-                    Step::Text(text) => drop(session.run_utility(text).await.map_err(SqlError::without_position)?),
-                }
-            }
-            if single {
-                session.commit().await?;
-            }
-            Ok(Running::done(self.tag))
         })
     }
 }

@@ -1,0 +1,378 @@
+//! ALTER TABLE, and the forms of ALTER INDEX, ALTER SEQUENCE and ALTER MATERIALIZED VIEW that share its grammar.
+
+use std::ops::Range;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    nodes::{AlterTableCmd, AlterTableType as T, DropBehavior, Node, ObjectType, RenameStmt},
+    token,
+};
+
+use super::{
+    column::{ColumnDefinition, IdentityClause},
+    constraint::{Constraint, Deferral},
+    create_table::partition_bound,
+    expression::Expression,
+    name::{RelationName, TypeName},
+    sequence::SequenceOptions,
+    source::{Source, owned, required},
+    storage::{self, Parameter},
+    tag,
+};
+use crate::{
+    access::Class,
+    parsed::not_yet,
+    role::{RoleName, role_name},
+};
+
+/// ALTER of a relation.
+#[derive(Clone, Debug)]
+pub struct AlterTable {
+    /// The kind behind ALTER. ALTER TABLE may also name a relation of another kind.
+    pub class: Class,
+    /// The relation.
+    pub name: RelationName,
+    /// IF EXISTS.
+    pub if_exists: bool,
+    /// ONLY.
+    pub only: bool,
+    /// The subcommands, in the order of the text.
+    pub actions: Vec<AlterAction>,
+}
+
+/// A subcommand of ALTER TABLE.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]
+pub enum AlterAction {
+    /// ADD COLUMN.
+    AddColumn { column: ColumnDefinition, constraints: Vec<Constraint>, if_not_exists: bool },
+    /// DROP COLUMN.
+    DropColumn { name: String, if_exists: bool, cascade: bool },
+    /// ALTER COLUMN with the column's name.
+    AlterColumn(String, ColumnAction),
+    /// ADD of a table constraint.
+    AddConstraint { constraint: Constraint, not_valid: bool },
+    /// DROP CONSTRAINT.
+    DropConstraint { name: String, if_exists: bool, cascade: bool },
+    /// VALIDATE CONSTRAINT.
+    ValidateConstraint(String),
+    /// ALTER CONSTRAINT.
+    AlterConstraint(String, Deferral),
+    /// RENAME TO.
+    Rename(String),
+    /// RENAME COLUMN.
+    RenameColumn { old: String, new: String },
+    /// RENAME CONSTRAINT.
+    RenameConstraint { old: String, new: String },
+    /// SET SCHEMA.
+    SetSchema(String),
+    /// OWNER TO.
+    Owner(RoleName),
+    /// ENABLE ROW LEVEL SECURITY, or DISABLE with `false`.
+    RowSecurity(bool),
+    /// FORCE ROW LEVEL SECURITY, or NO FORCE with `false`.
+    ForceRowSecurity(bool),
+    /// ATTACH PARTITION with the source text of the bound.
+    Attach(RelationName, String),
+    /// ALTER INDEX … ATTACH PARTITION.
+    AttachIndex(RelationName),
+    /// DETACH PARTITION.
+    Detach { partition: RelationName, concurrently: bool },
+    /// INHERIT.
+    Inherit(RelationName),
+    /// NO INHERIT.
+    NoInherit(RelationName),
+    /// ENABLE or DISABLE TRIGGER, with the words before TRIGGER.
+    SwitchTriggers(TriggerSelection, &'static str),
+    /// A subcommand about PostgreSQL's storage or planner.
+    Hint(Hint),
+}
+
+/// What ALTER COLUMN does.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]
+pub enum ColumnAction {
+    /// TYPE.
+    SetType { type_name: TypeName, collation: Option<RelationName>, using: Option<Expression> },
+    /// SET DEFAULT.
+    SetDefault(Expression),
+    /// DROP DEFAULT.
+    DropDefault,
+    /// SET NOT NULL.
+    SetNotNull,
+    /// DROP NOT NULL.
+    DropNotNull,
+    /// ADD GENERATED … AS IDENTITY.
+    AddIdentity(Box<IdentityClause>),
+    /// SET GENERATED, RESTART, and SET of a sequence option.
+    SetIdentity(Box<SequenceOptions>),
+    /// DROP IDENTITY.
+    DropIdentity { if_exists: bool },
+    /// DROP EXPRESSION.
+    DropExpression { if_exists: bool },
+}
+
+/// A subcommand about PostgreSQL's storage or planner.
+#[derive(Clone, Debug)]
+pub enum Hint {
+    /// SET (…) or RESET (…).
+    Parameters(Vec<Parameter>),
+    /// SET STATISTICS of a column.
+    Statistics(String, i32),
+    /// SET STORAGE of a column.
+    Storage(String, String),
+    /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
+    Cluster(Option<String>),
+    /// `relreplident`, and the index of USING INDEX.
+    ReplicaIdentity(char, Option<String>),
+    /// SET UNLOGGED, or SET LOGGED with `false`.
+    Unlogged(bool),
+    /// A hint that the catalog does not show, with its column.
+    Other(Option<String>),
+}
+
+/// The triggers that ENABLE or DISABLE names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TriggerSelection {
+    /// One trigger.
+    Named(String),
+    /// USER.
+    User,
+    /// ALL: also the enforcement of foreign keys.
+    All,
+}
+
+impl AlterAction {
+    /// The partition or the parent that the subcommand names.
+    pub fn relative(&self) -> Option<&RelationName> {
+        match self {
+            Self::Attach(other, _)
+            | Self::AttachIndex(other)
+            | Self::Detach { partition: other, .. }
+            | Self::Inherit(other)
+            | Self::NoInherit(other) => Some(other),
+            _ => None,
+        }
+    }
+
+    /// Without ONLY, the subcommand may also change the table's partitions and heirs.
+    pub fn recurses(&self) -> bool {
+        let is_local = matches!(
+            self,
+            Self::Rename(_)
+                | Self::SetSchema(_)
+                | Self::Owner(_)
+                | Self::RowSecurity(_)
+                | Self::ForceRowSecurity(_)
+                | Self::Hint(_)
+        );
+        !is_local && self.relative().is_none()
+    }
+
+    /// The constraints that the subcommand adds.
+    pub fn constraints(&self) -> &[Constraint] {
+        match self {
+            Self::AddColumn { constraints, .. } => constraints,
+            Self::AddConstraint { constraint, .. } => std::slice::from_ref(constraint),
+            _ => &[],
+        }
+    }
+
+    /// The subcommand as PostgreSQL's messages name it.
+    pub fn words(&self) -> String {
+        let words = match self {
+            Self::AddColumn { .. } => "ADD COLUMN",
+            Self::DropColumn { .. } => "DROP COLUMN",
+            Self::AlterColumn(_, action) => return format!("ALTER COLUMN ... {}", action.words()),
+            Self::AddConstraint { .. } => "ADD CONSTRAINT",
+            Self::DropConstraint { .. } => "DROP CONSTRAINT",
+            Self::ValidateConstraint(_) => "VALIDATE CONSTRAINT",
+            Self::AlterConstraint(..) => "ALTER CONSTRAINT",
+            Self::Rename(_) => "RENAME",
+            Self::RenameColumn { .. } => "RENAME COLUMN",
+            Self::RenameConstraint { .. } => "RENAME CONSTRAINT",
+            Self::SetSchema(_) => "SET SCHEMA",
+            Self::Owner(_) => "OWNER TO",
+            Self::RowSecurity(true) => "ENABLE ROW SECURITY",
+            Self::RowSecurity(false) => "DISABLE ROW SECURITY",
+            Self::ForceRowSecurity(true) => "FORCE ROW SECURITY",
+            Self::ForceRowSecurity(false) => "NO FORCE ROW SECURITY",
+            Self::Attach(..) | Self::AttachIndex(_) => "ATTACH PARTITION",
+            Self::Detach { .. } => "DETACH PARTITION",
+            Self::Inherit(_) => "INHERIT",
+            Self::NoInherit(_) => "NO INHERIT",
+            Self::SwitchTriggers(_, verb) => return format!("{verb} TRIGGER"),
+            Self::Hint(_) => "SET",
+        };
+        words.to_owned()
+    }
+}
+
+impl ColumnAction {
+    fn words(&self) -> &'static str {
+        match self {
+            Self::SetType { .. } => "SET DATA TYPE",
+            Self::SetDefault(_) | Self::DropDefault => "SET DEFAULT",
+            Self::SetNotNull => "SET NOT NULL",
+            Self::DropNotNull => "DROP NOT NULL",
+            Self::AddIdentity(_) => "ADD IDENTITY",
+            Self::SetIdentity(_) => "SET",
+            Self::DropIdentity { .. } => "DROP IDENTITY",
+            Self::DropExpression { .. } => "DROP EXPRESSION",
+        }
+    }
+}
+
+impl AlterTable {
+    /// `None` for another statement.
+    pub(super) fn read(node: &Node, source: &Source<'_>) -> Result<Option<Self>> {
+        let (kind, relation, if_exists) = match node {
+            Node::AlterTableStmt(alter) => (alter.objtype, &alter.relation, alter.missing_ok),
+            Node::RenameStmt(rename) => (tag::renamed_kind(rename), &rename.relation, rename.missing_ok),
+            Node::AlterObjectSchemaStmt(alter) => (alter.objectType, &alter.relation, alter.missing_ok),
+            _ => return Ok(None),
+        };
+        let classes = [Class::Table, Class::Index, Class::Sequence, Class::MaterializedView];
+        let Some(class) = classes.into_iter().find(|class| class.object_type() == kind) else { return Ok(None) };
+        let name = source.relation(relation.as_deref())?;
+        let read = |(command, tokens): (&Option<Node>, Range<usize>)| match command {
+            Some(Node::AlterTableCmd(command)) => action(command, &name.name, tokens, source),
+            _ => required(None),
+        };
+        let actions = match node {
+            Node::AlterTableStmt(alter) => alter.cmds.iter().zip(source.items(0)).map(read).collect::<Result<_>>()?,
+            Node::RenameStmt(rename) => vec![renaming(rename)?],
+            Node::AlterObjectSchemaStmt(alter) => vec![AlterAction::SetSchema(required(owned(&alter.newschema))?)],
+            _ => return Ok(None),
+        };
+        Ok(Some(AlterTable { class, name, if_exists, only: !required(relation.as_ref())?.inh, actions }))
+    }
+}
+
+fn renaming(rename: &RenameStmt) -> Result<AlterAction> {
+    let new = required(owned(&rename.newname))?;
+    Ok(match (rename.renameType, owned(&rename.subname)) {
+        (ObjectType::OBJECT_COLUMN, Some(old)) => AlterAction::RenameColumn { old, new },
+        (ObjectType::OBJECT_TABCONSTRAINT, Some(old)) => AlterAction::RenameConstraint { old, new },
+        _ => AlterAction::Rename(new),
+    })
+}
+
+/// `tokens` are those of the subcommand.
+fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &Source<'_>) -> Result<AlterAction> {
+    use AlterAction as A;
+    let name = owned(&command.name).unwrap_or_default();
+    let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
+    Ok(match (command.subtype, &command.def) {
+        (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
+            let (column, constraints) = ColumnDefinition::read(column, table, source)?;
+            A::AddColumn { column, constraints, if_not_exists: command.missing_ok }
+        }
+        (T::AT_DropColumn, _) => A::DropColumn { name, if_exists, cascade },
+        (T::AT_AddConstraint, Some(Node::Constraint(node))) => {
+            A::AddConstraint { constraint: Constraint::read(node, None, source)?, not_valid: node.skip_validation }
+        }
+        (T::AT_DropConstraint, _) => A::DropConstraint { name, if_exists, cascade },
+        (T::AT_ValidateConstraint, _) => A::ValidateConstraint(name),
+        (T::AT_AlterConstraint, Some(Node::ATAlterConstraint(alter))) => {
+            if alter.alterEnforceability || alter.alterInheritability {
+                return Err(not_yet("ALTER CONSTRAINT with ENFORCED or INHERIT"));
+            }
+            A::AlterConstraint(required(owned(&alter.conname))?, Deferral::new(alter.deferrable, alter.initdeferred))
+        }
+        (T::AT_ChangeOwner, _) => A::Owner(role_name(required(command.newowner.as_deref())?)),
+        (T::AT_EnableRowSecurity, _) => A::RowSecurity(true),
+        (T::AT_DisableRowSecurity, _) => A::RowSecurity(false),
+        (T::AT_ForceRowSecurity, _) => A::ForceRowSecurity(true),
+        (T::AT_NoForceRowSecurity, _) => A::ForceRowSecurity(false),
+        (T::AT_AttachPartition, Some(Node::PartitionCmd(attach))) => match &attach.bound {
+            Some(bound) => A::Attach(source.relation(attach.name.as_deref())?, partition_bound(bound, source)),
+            None => A::AttachIndex(source.relation(attach.name.as_deref())?),
+        },
+        (T::AT_DetachPartition, Some(Node::PartitionCmd(detach))) => {
+            A::Detach { partition: source.relation(detach.name.as_deref())?, concurrently: detach.concurrent }
+        }
+        (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
+        (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
+        (T::AT_EnableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE"),
+        (T::AT_EnableAlwaysTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE ALWAYS"),
+        (T::AT_EnableReplicaTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE REPLICA"),
+        (T::AT_DisableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "DISABLE"),
+        (T::AT_EnableTrigAll, _) => A::SwitchTriggers(TriggerSelection::All, "ENABLE"),
+        (T::AT_DisableTrigAll, _) => A::SwitchTriggers(TriggerSelection::All, "DISABLE"),
+        (T::AT_EnableTrigUser, _) => A::SwitchTriggers(TriggerSelection::User, "ENABLE"),
+        (T::AT_DisableTrigUser, _) => A::SwitchTriggers(TriggerSelection::User, "DISABLE"),
+        _ => match column_action(command, tokens, source)? {
+            Some(action) => A::AlterColumn(name, action),
+            None => A::Hint(hint(command)?),
+        },
+    })
+}
+
+fn column_action(command: &AlterTableCmd, tokens: Range<usize>, source: &Source<'_>) -> Result<Option<ColumnAction>> {
+    let behind =
+        |keyword, node| Expression::new(Some(node), source.text(source.behind(tokens.start, keyword)..tokens.end));
+    Ok(Some(match (command.subtype, &command.def) {
+        (T::AT_AlterColumnType, Some(Node::ColumnDef(column))) => ColumnAction::SetType {
+            type_name: source.type_name(required(column.typeName.as_deref())?)?,
+            collation: column.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
+            using: column.raw_default.as_ref().map(|node| behind(token::USING, node)),
+        },
+        (T::AT_ColumnDefault, Some(node)) => ColumnAction::SetDefault(behind(token::DEFAULT, node)),
+        (T::AT_ColumnDefault, None) => ColumnAction::DropDefault,
+        (T::AT_SetNotNull, _) => ColumnAction::SetNotNull,
+        (T::AT_DropNotNull, _) => ColumnAction::DropNotNull,
+        (T::AT_AddIdentity, Some(Node::Constraint(node))) => {
+            ColumnAction::AddIdentity(IdentityClause::read(node, source)?)
+        }
+        (T::AT_SetIdentity, Some(Node::List(options))) => {
+            ColumnAction::SetIdentity(Box::new(SequenceOptions::read(options, false, source)?))
+        }
+        (T::AT_DropIdentity, _) => ColumnAction::DropIdentity { if_exists: command.missing_ok },
+        (T::AT_DropExpression, _) => ColumnAction::DropExpression { if_exists: command.missing_ok },
+        _ => return Ok(None),
+    }))
+}
+
+/// 0A000 for a subcommand that is no hint.
+fn hint(command: &AlterTableCmd) -> Result<Hint> {
+    let name = owned(&command.name);
+    Ok(match (command.subtype, &command.def) {
+        (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::parameters(list)),
+        (T::AT_ResetRelOptions, Some(Node::List(list))) => {
+            if list.iter().any(|node| matches!(node, Some(Node::DefElem(option)) if option.arg.is_some())) {
+                return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
+            }
+            Hint::Parameters(storage::parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
+        }
+        (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
+        (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
+        (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
+        (T::AT_ReplicaIdentity, Some(Node::ReplicaIdentityStmt(identity))) => {
+            Hint::ReplicaIdentity(identity.identity_type.into(), owned(&identity.name))
+        }
+        (T::AT_SetLogged | T::AT_SetUnLogged, _) => Hint::Unlogged(command.subtype == T::AT_SetUnLogged),
+        (T::AT_SetCompression, Some(Node::String(method))) => {
+            storage::check_compression(Some(method)).map(|()| Hint::Other(name))?
+        }
+        (T::AT_SetOptions | T::AT_ResetOptions | T::AT_DropOids, _) => Hint::Other(name),
+        (T::AT_SetTableSpace, _) => storage::check_tablespace(name.as_deref()).map(|()| Hint::Other(None))?,
+        (T::AT_SetAccessMethod, _) => storage::check_access_method(name.as_deref()).map(|()| Hint::Other(None))?,
+        (other, _) => return Err(unsupported(other)),
+    })
+}
+
+fn unsupported(subcommand: T) -> Error {
+    let words = match subcommand {
+        T::AT_EnableRule | T::AT_EnableAlwaysRule | T::AT_EnableReplicaRule => "ENABLE RULE",
+        T::AT_DisableRule => "DISABLE RULE",
+        T::AT_AddOf => "OF",
+        T::AT_DropOf => "NOT OF",
+        T::AT_SetExpression => "SET EXPRESSION",
+        T::AT_SetStatistics => "SET STATISTICS DEFAULT",
+        T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",
+        T::AT_DetachPartitionFinalize => "DETACH PARTITION … FINALIZE",
+        _ => return not_yet("this subcommand of ALTER TABLE"),
+    };
+    not_yet(&format!("ALTER TABLE … {words}"))
+}

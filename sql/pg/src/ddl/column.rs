@@ -1,0 +1,198 @@
+//! Column definitions of CREATE TABLE and ADD COLUMN.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    nodes::{self, ColumnDef, ConstrType, Node},
+    token,
+};
+
+use super::{
+    constraint::Constraint,
+    expression::Expression,
+    name::{RelationName, TypeName},
+    sequence::SequenceOptions,
+    source::{Source, error_at, owned, required},
+    storage,
+};
+use crate::parsed::not_yet;
+
+/// A column without its keys, checks and references.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ColumnDefinition {
+    /// The name.
+    pub name: String,
+    /// `None` in PARTITION OF. A serial type is read as its integer type and [`ColumnValue::Serial`].
+    pub type_name: Option<TypeName>,
+    /// COLLATE.
+    pub collation: Option<RelationName>,
+    /// `attstorage` of a column that is copied from a table.
+    pub storage: Option<String>,
+    /// NOT NULL, also where a serial type or an identity implies it.
+    pub not_null: bool,
+    /// Where the column's values come from.
+    pub value: Option<ColumnValue>,
+}
+
+/// Where a column's value comes from when a statement gives none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ColumnValue {
+    /// DEFAULT.
+    Default(Expression),
+    /// The new sequence of a serial type.
+    Serial,
+    /// GENERATED … AS IDENTITY.
+    Identity(Box<IdentityClause>),
+    /// GENERATED ALWAYS AS (…) STORED, with the expression's source text.
+    Generated(String),
+}
+
+/// GENERATED … AS IDENTITY.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdentityClause {
+    /// `true` for ALWAYS, `false` for BY DEFAULT.
+    pub always: bool,
+    /// The options of the sequence.
+    pub options: SequenceOptions,
+}
+
+impl IdentityClause {
+    pub(super) fn read(node: &nodes::Constraint, source: &Source<'_>) -> Result<Box<Self>> {
+        let options = SequenceOptions::of_identity(&node.options, source)?;
+        Ok(Box::new(IdentityClause { always: node.generated_when == b'a', options }))
+    }
+}
+
+impl ColumnDefinition {
+    /// Reads a column of `table`, and its constraints. 42601 for clauses that contradict each other.
+    pub(super) fn read(node: &ColumnDef, table: &str, source: &Source<'_>) -> Result<(Self, Vec<Constraint>)> {
+        let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());
+        let mut not_null = column.value.as_ref().map(|_| true);
+        let clauses = with_attributes(node)?;
+        for clause in &clauses {
+            let (at, name) = (source.at(clause.location), &column.name);
+            let conflict = |what: &str| {
+                let message = format!("{what} for column \"{name}\" of table \"{table}\"");
+                Err(error_at(SqlState::SYNTAX_ERROR, message, clause.location))
+            };
+            let (value, wants_not_null) = match clause.contype {
+                ConstrType::CONSTR_NULL => (None, Some(false)),
+                ConstrType::CONSTR_NOTNULL if clause.is_no_inherit => return Err(not_yet("NOT NULL NO INHERIT")),
+                ConstrType::CONSTR_NOTNULL => (None, Some(true)),
+                ConstrType::CONSTR_DEFAULT => {
+                    let starts = clauses.iter().map(|next| next.location);
+                    let starts = starts.chain(node.collClause.iter().map(|next| next.location));
+                    let next = starts.filter(|start| *start > clause.location).min();
+                    let end = next.map_or_else(|| source.item_end(at), |start| source.at(start));
+                    let text = source.text(source.behind(at, token::DEFAULT)..end);
+                    (Some(ColumnValue::Default(Expression::new(clause.raw_expr.as_ref(), text))), None)
+                }
+                ConstrType::CONSTR_IDENTITY | ConstrType::CONSTR_GENERATED if column.type_name.is_none() => {
+                    let kind = if clause.contype == ConstrType::CONSTR_IDENTITY { "identity" } else { "generated" };
+                    let message = format!("{kind} columns are not supported on partitions");
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                }
+                ConstrType::CONSTR_IDENTITY => {
+                    (Some(ColumnValue::Identity(IdentityClause::read(clause, source)?)), Some(true))
+                }
+                ConstrType::CONSTR_GENERATED if clause.generated_kind == b's' => {
+                    (Some(ColumnValue::Generated(source.text(source.parenthesized(at)).to_owned())), None)
+                }
+                ConstrType::CONSTR_GENERATED => return Err(not_yet("a virtual generated column")),
+                _ => {
+                    constraints.push(Constraint::read(clause, Some(name), source)?);
+                    continue;
+                }
+            };
+            if let (Some(first), Some(second)) = (&column.value, &value) {
+                return conflict(value_conflict(first, second));
+            }
+            if not_null.zip(wants_not_null).is_some_and(|(first, second)| first != second) {
+                return conflict("conflicting NULL/NOT NULL declarations");
+            }
+            (column.value, not_null) = (column.value.take().or(value), not_null.or(wants_not_null));
+        }
+        column.not_null = not_null.unwrap_or_default();
+        Ok((column, constraints))
+    }
+
+    /// Reads all but the list of constraints.
+    fn read_head(node: &ColumnDef, source: &Source<'_>) -> Result<Self> {
+        let name = required(owned(&node.colname))?;
+        storage::check_compression(node.compression.as_deref())?;
+        if node.storage_name.is_some() || !node.fdwoptions.is_empty() {
+            return Err(not_yet("STORAGE or OPTIONS in a column definition"));
+        }
+        if node.typeName.as_ref().is_some_and(|type_name| type_name.setof) {
+            let message = format!("column \"{name}\" cannot be declared SETOF");
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let mut column = ColumnDefinition {
+            name,
+            type_name: node.typeName.as_deref().map(|type_name| source.type_name(type_name)).transpose()?,
+            collation: node.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
+            ..ColumnDefinition::default()
+        };
+        let Some(TypeName::Named { name, is_array, .. }) = &mut column.type_name else { return Ok(column) };
+        let integer = match (&name.schema, name.name.as_str()) {
+            (None, "smallserial" | "serial2") => "int2",
+            (None, "serial" | "serial4") => "int4",
+            (None, "bigserial" | "serial8") => "int8",
+            _ => return Ok(column),
+        };
+        if *is_array {
+            let location = node.typeName.as_ref().map_or(-1, |type_name| type_name.location);
+            return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, "array of serial is not implemented", location));
+        }
+        *name = RelationName::qualified("pg_catalog", integer);
+        Ok(ColumnDefinition { value: Some(ColumnValue::Serial), ..column })
+    }
+}
+
+fn value_conflict(first: &ColumnValue, second: &ColumnValue) -> &'static str {
+    use ColumnValue::{Generated, Identity};
+    match (first, second) {
+        (Identity(_), Identity(_)) => "multiple identity specifications",
+        (Generated(_), Generated(_)) => "multiple generation clauses specified",
+        (Identity(_), Generated(_)) | (Generated(_), Identity(_)) => {
+            "both identity and generation expression specified"
+        }
+        (Identity(_), _) | (_, Identity(_)) => "both default and identity specified",
+        (Generated(_), _) | (_, Generated(_)) => "both default and generation expression specified",
+        _ => "multiple default values specified",
+    }
+}
+
+/// The constraints of a column. The grammar lists DEFERRABLE and INITIALLY as items of their own; here they join the constraint before them.
+fn with_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constraint>> {
+    const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
+    const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";
+    let (mut clauses, mut deferrable, mut deferred) = (Vec::<nodes::Constraint>::new(), None, None);
+    for node in column.constraints.iter().flatten() {
+        let Node::Constraint(node) = node else { continue };
+        let (words, group, earlier) = match node.contype {
+            ConstrType::CONSTR_ATTR_DEFERRABLE => ("DEFERRABLE", DEFERRABILITY, deferrable.replace(true)),
+            ConstrType::CONSTR_ATTR_NOT_DEFERRABLE => ("NOT DEFERRABLE", DEFERRABILITY, deferrable.replace(false)),
+            ConstrType::CONSTR_ATTR_DEFERRED => ("INITIALLY DEFERRED", TIMING, deferred.replace(true)),
+            ConstrType::CONSTR_ATTR_IMMEDIATE => ("INITIALLY IMMEDIATE", TIMING, deferred.replace(false)),
+            _ => {
+                clauses.push(nodes::Constraint::clone(node));
+                (deferrable, deferred) = (None, None);
+                continue;
+            }
+        };
+        let kinds = [ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_FOREIGN];
+        let message = match clauses.last_mut().filter(|last| kinds.contains(&last.contype)) {
+            None => format!("misplaced {words} clause"),
+            Some(_) if earlier.is_some() => format!("multiple {group} clauses not allowed"),
+            Some(_) if (deferrable, deferred) == (Some(false), Some(true)) => {
+                "constraint declared INITIALLY DEFERRED must be DEFERRABLE".to_owned()
+            }
+            Some(last) => {
+                (last.deferrable, last.initdeferred) = (deferrable == Some(true), deferred == Some(true));
+                continue;
+            }
+        };
+        return Err(error_at(SqlState::SYNTAX_ERROR, message, node.location));
+    }
+    Ok(clauses)
+}

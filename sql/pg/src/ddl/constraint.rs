@@ -1,0 +1,198 @@
+//! Table constraints. A column constraint is read as the table constraint that means the same.
+
+use rupg_common::Result;
+use rupg_sql::nodes::{self, ConstrType};
+
+use super::{
+    name::RelationName,
+    source::{Source, owned, required},
+    storage::{self, Parameter},
+};
+use crate::{parsed::not_yet, policy::words};
+
+/// A table constraint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Constraint {
+    /// PRIMARY KEY or UNIQUE.
+    Key(KeyClause),
+    /// CHECK.
+    Check(CheckClause),
+    /// FOREIGN KEY or REFERENCES.
+    ForeignKey(ForeignKeyClause),
+}
+
+/// PRIMARY KEY or UNIQUE.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyClause {
+    /// The name behind CONSTRAINT.
+    pub name: Option<String>,
+    /// PRIMARY KEY.
+    pub primary: bool,
+    /// The key columns; none with USING INDEX.
+    pub columns: Vec<String>,
+    /// INCLUDE.
+    pub included: Vec<String>,
+    /// NULLS NOT DISTINCT.
+    pub nulls_not_distinct: bool,
+    /// When the constraint is checked.
+    pub deferral: Deferral,
+    /// WITH.
+    pub parameters: Vec<Parameter>,
+    /// USING INDEX.
+    pub using_index: Option<String>,
+}
+
+/// CHECK.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckClause {
+    /// The name behind CONSTRAINT.
+    pub name: Option<String>,
+    /// The source text of the condition.
+    pub expr: String,
+    /// NO INHERIT.
+    pub no_inherit: bool,
+}
+
+/// FOREIGN KEY.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignKeyClause {
+    /// The name behind CONSTRAINT.
+    pub name: Option<String>,
+    /// The referencing columns.
+    pub columns: Vec<String>,
+    /// The referenced table.
+    pub parent: RelationName,
+    /// The referenced columns; none for the primary key.
+    pub referenced: Vec<String>,
+    /// MATCH FULL.
+    pub match_full: bool,
+    /// ON UPDATE.
+    pub on_update: ReferentialAction,
+    /// ON DELETE.
+    pub on_delete: ReferentialAction,
+    /// The list of ON DELETE SET NULL or SET DEFAULT.
+    pub set_on_delete: Vec<String>,
+    /// When the constraint is checked.
+    pub deferral: Deferral,
+}
+
+/// What happens to referencing rows when the referenced row is deleted or gets another key. Records store the numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReferentialAction {
+    /// The rows must be gone, or have another parent, when the constraint is checked.
+    #[default]
+    NoAction = 0,
+    /// There must be no such rows.
+    Restrict = 1,
+    /// The rows are deleted or updated, too.
+    Cascade = 2,
+    /// The referencing columns become NULL.
+    SetNull = 3,
+    /// The referencing columns get their defaults.
+    SetDefault = 4,
+}
+
+impl ReferentialAction {
+    /// All actions, by their numbers.
+    pub const ALL: [Self; 5] = [Self::NoAction, Self::Restrict, Self::Cascade, Self::SetNull, Self::SetDefault];
+
+    /// The action in SQL.
+    pub fn words(self) -> &'static str {
+        ["NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"][self as usize]
+    }
+
+    /// The action in `pg_constraint`.
+    pub fn letter(self) -> &'static str {
+        ["a", "r", "c", "n", "d"][self as usize]
+    }
+
+    fn of(letter: u8) -> Result<Self> {
+        required(Self::ALL.into_iter().find(|action| action.letter().as_bytes() == [letter]))
+    }
+}
+
+/// When a constraint is checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Deferral {
+    /// At the end of each statement, always.
+    #[default]
+    Never = 0,
+    /// At the end of each statement, unless SET CONSTRAINTS says otherwise.
+    Immediate = 1,
+    /// At COMMIT, unless SET CONSTRAINTS says otherwise.
+    Deferred = 2,
+}
+
+impl Deferral {
+    pub(super) fn new(deferrable: bool, initially_deferred: bool) -> Self {
+        match (deferrable, initially_deferred) {
+            (_, true) => Deferral::Deferred,
+            (true, false) => Deferral::Immediate,
+            (false, false) => Deferral::Never,
+        }
+    }
+
+    /// The end of a constraint's definition, with a leading space.
+    pub fn words(self) -> &'static str {
+        ["", " DEFERRABLE", " DEFERRABLE INITIALLY DEFERRED"][self as usize]
+    }
+
+    /// The number that records store.
+    pub fn number(self) -> u32 {
+        self as u32
+    }
+
+    /// The reverse of [`Self::number`]; `None` for a number that no build writes.
+    pub fn numbered(number: u32) -> Option<Self> {
+        [Deferral::Never, Deferral::Immediate, Deferral::Deferred].get(number as usize).copied()
+    }
+}
+
+impl Constraint {
+    /// `column` is the column in whose definition the constraint stands.
+    pub(super) fn read(node: &nodes::Constraint, column: Option<&str>, source: &Source<'_>) -> Result<Self> {
+        let (name, deferral) = (owned(&node.conname), Deferral::new(node.deferrable, node.initdeferred));
+        let columns = |list| column.map_or_else(|| words(list), |column| vec![column.to_owned()]);
+        storage::check_tablespace(node.indexspace.as_deref())?;
+        Ok(match node.contype {
+            _ if node.without_overlaps => return Err(not_yet("WITHOUT OVERLAPS")),
+            _ if node.fk_with_period || node.pk_with_period => return Err(not_yet("a foreign key with PERIOD")),
+            ConstrType::CONSTR_CHECK | ConstrType::CONSTR_FOREIGN if !node.is_enforced => {
+                return Err(not_yet("NOT ENFORCED"));
+            }
+            ConstrType::CONSTR_PRIMARY | ConstrType::CONSTR_UNIQUE => Constraint::Key(KeyClause {
+                name,
+                primary: node.contype == ConstrType::CONSTR_PRIMARY,
+                columns: columns(&node.keys),
+                included: words(&node.including),
+                nulls_not_distinct: node.nulls_not_distinct,
+                deferral,
+                parameters: storage::parameters(&node.options),
+                using_index: owned(&node.indexname),
+            }),
+            ConstrType::CONSTR_CHECK => {
+                let expr = source.text(source.parenthesized(source.at(node.location))).to_owned();
+                Constraint::Check(CheckClause { name, expr, no_inherit: node.is_no_inherit })
+            }
+            ConstrType::CONSTR_FOREIGN => Constraint::ForeignKey(ForeignKeyClause {
+                name,
+                columns: columns(&node.fk_attrs),
+                parent: source.relation(node.pktable.as_deref())?,
+                referenced: words(&node.pk_attrs),
+                match_full: node.fk_matchtype == b'f',
+                on_update: ReferentialAction::of(node.fk_upd_action)?,
+                on_delete: ReferentialAction::of(node.fk_del_action)?,
+                set_on_delete: words(&node.fk_del_set_cols),
+                deferral,
+            }),
+            ConstrType::CONSTR_EXCLUSION => return Err(not_yet("an EXCLUDE constraint")),
+            ConstrType::CONSTR_NOTNULL => return Err(not_yet("NOT NULL as a table constraint")),
+            _ => return Err(not_yet("ENFORCED or NOT ENFORCED")),
+        })
+    }
+
+    /// The clause, if the constraint is a foreign key.
+    pub fn foreign_key(&self) -> Option<&ForeignKeyClause> {
+        if let Constraint::ForeignKey(key) = self { Some(key) } else { None }
+    }
+}

@@ -1,0 +1,148 @@
+//! CREATE INDEX.
+
+use std::ops::Range;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    nodes::{IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
+    token,
+};
+
+use super::{
+    expression::{Expression, ExpressionForm},
+    name::RelationName,
+    source::{Source, owned, required},
+    storage::{self, Parameter},
+};
+use crate::parsed::parse;
+
+/// CREATE INDEX.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateIndex {
+    /// `None`: the index gets a generated name.
+    pub name: Option<String>,
+    /// The table.
+    pub table: RelationName,
+    /// ON ONLY.
+    pub only: bool,
+    /// UNIQUE.
+    pub unique: bool,
+    /// CONCURRENTLY.
+    pub concurrently: bool,
+    /// IF NOT EXISTS.
+    pub if_not_exists: bool,
+    /// The access method; `btree` without USING.
+    pub method: String,
+    /// The keys.
+    pub keys: Vec<IndexKey>,
+    /// INCLUDE.
+    pub included: Vec<String>,
+    /// NULLS NOT DISTINCT.
+    pub nulls_not_distinct: bool,
+    /// WITH.
+    pub parameters: Vec<Parameter>,
+    /// The source text behind WHERE.
+    pub predicate: Option<String>,
+}
+
+/// A key of an index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexKey {
+    /// The column or the expression. The key's COLLATE is a part of the expression.
+    pub expr: Expression,
+    /// The operator class.
+    pub class: Option<RelationName>,
+    /// The parameters of the operator class.
+    pub class_parameters: Vec<Parameter>,
+    /// DESC.
+    pub descending: bool,
+    /// NULLS FIRST, also where DESC implies it.
+    pub nulls_first: bool,
+}
+
+impl CreateIndex {
+    /// Parses the definition that a descriptor stores. 42601.
+    pub fn parse(definition: &str) -> Result<Self> {
+        let parsed = required(parse(definition)?.pop())?;
+        let Node::IndexStmt(node) = &parsed.node else { return required(None) };
+        Self::read(node, &Source::new(&parsed, "")?)
+    }
+
+    pub(super) fn read(node: &IndexStmt, source: &Source<'_>) -> Result<Self> {
+        storage::check_tablespace(node.tableSpace.as_deref())?;
+        let table = required(node.relation.as_deref())?;
+        let keys = elements(&node.indexParams).zip(source.items(source.parenthesized(source.at(table.location)).start));
+        let predicate = source.text(source.behind(0, token::WHERE)..source.end());
+        Ok(CreateIndex {
+            name: owned(&node.idxname),
+            table: source.relation(Some(table))?,
+            only: !table.inh,
+            unique: node.unique,
+            concurrently: node.concurrent,
+            if_not_exists: node.if_not_exists,
+            method: required(owned(&node.accessMethod))?,
+            keys: keys.map(|(key, tokens)| IndexKey::read(key, tokens, source)).collect::<Result<_>>()?,
+            included: elements(&node.indexIncludingParams).map(included).collect::<Result<_>>()?,
+            nulls_not_distinct: node.nulls_not_distinct,
+            parameters: storage::parameters(&node.options),
+            predicate: node.whereClause.is_some().then(|| predicate.to_owned()),
+        })
+    }
+}
+
+impl IndexKey {
+    /// The name of the column, if the key is a plain column.
+    pub fn column(&self) -> Option<&str> {
+        if let ExpressionForm::Column(name) = &self.expr.form { Some(name) } else { None }
+    }
+
+    fn read(node: &IndexElem, tokens: Range<usize>, source: &Source<'_>) -> Result<Self> {
+        let inner = source.parenthesized(tokens.start);
+        let of_tokens = |tokens| Expression::new(node.expr.as_ref(), source.text(tokens));
+        let mut expr = match &node.name {
+            Some(name) => Expression::column(name),
+            None if source.is_sign(tokens.start, b'(') => of_tokens(inner),
+            None if inner.end < tokens.end => of_tokens(tokens.start..inner.end + 1),
+            // A function without parentheses, such as CURRENT_DATE.
+            None => of_tokens(tokens.start..tokens.start + 1),
+        };
+        if let Some(collation) = source.optional_name(&node.collation)? {
+            let operand = if node.name.is_some() { expr.text } else { format!("({})", expr.text) };
+            expr = Expression { text: format!("{operand} COLLATE {collation}"), form: ExpressionForm::Other };
+        }
+        let descending = node.ordering == SortByDir::SORTBY_DESC;
+        Ok(IndexKey {
+            expr,
+            class: source.optional_name(&node.opclass)?,
+            class_parameters: storage::parameters(&node.opclassopts),
+            descending,
+            nulls_first: match node.nulls_ordering {
+                SortByNulls::SORTBY_NULLS_DEFAULT => descending,
+                order => order == SortByNulls::SORTBY_NULLS_FIRST,
+            },
+        })
+    }
+}
+
+fn elements(list: &List) -> impl Iterator<Item = &IndexElem> {
+    list.iter().filter_map(|node| if let Some(Node::IndexElem(element)) = node { Some(&**element) } else { None })
+}
+
+/// A column of INCLUDE. 0A000 for an expression, 42P17 for the clauses of a key.
+fn included(node: &IndexElem) -> Result<String> {
+    let clauses = [
+        (!node.collation.is_empty(), "a collation"),
+        (!node.opclass.is_empty(), "an operator class"),
+        (node.ordering != SortByDir::SORTBY_DEFAULT, "ASC/DESC options"),
+        (node.nulls_ordering != SortByNulls::SORTBY_NULLS_DEFAULT, "NULLS FIRST/LAST options"),
+    ];
+    match (owned(&node.name), clauses.into_iter().find(|(is_there, _)| *is_there)) {
+        (None, _) => {
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "expressions are not supported in included columns"))
+        }
+        (_, Some((_, clause))) => {
+            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, format!("including column does not support {clause}")))
+        }
+        (Some(name), None) => Ok(name),
+    }
+}

@@ -1,0 +1,163 @@
+//! CREATE TABLE.
+
+use rupg_common::{Result, SqlState};
+use rupg_sql::nodes::{
+    CreateStmt, List, Node, OnCommitAction, PartitionBoundSpec, RangeVar, TableLikeClause, TableLikeOption,
+};
+
+use super::{
+    column::ColumnDefinition,
+    constraint::Constraint,
+    name::RelationName,
+    source::{Source, error_at, required},
+    storage::{self, Parameter},
+};
+use crate::parsed::not_yet;
+
+/// CREATE TABLE.
+#[derive(Clone, Debug, Default)]
+pub struct CreateTable {
+    /// The new table.
+    pub name: RelationName,
+    /// TEMPORARY.
+    pub temporary: bool,
+    /// UNLOGGED.
+    pub unlogged: bool,
+    /// IF NOT EXISTS.
+    pub if_not_exists: bool,
+    /// The columns.
+    pub columns: Vec<ColumnDefinition>,
+    /// The constraints of the columns and of the table, in the order of the text. NOT VALID means nothing for a table without rows.
+    pub constraints: Vec<Constraint>,
+    /// The LIKE clauses.
+    pub likes: Vec<Like>,
+    /// The tables of INHERITS, or the table of PARTITION OF.
+    pub parents: Vec<RelationName>,
+    /// The source text of a partition's bound: `FOR VALUES …` or `DEFAULT`.
+    pub bound: Option<String>,
+    /// The source text behind PARTITION BY.
+    pub partition_key: Option<String>,
+    /// WITH.
+    pub parameters: Vec<Parameter>,
+    /// ON COMMIT.
+    pub on_commit: Option<CommitAction>,
+}
+
+/// The clause ON COMMIT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitAction {
+    /// PRESERVE ROWS.
+    PreserveRows,
+    /// DELETE ROWS.
+    DeleteRows,
+    /// DROP.
+    Drop,
+}
+
+/// One LIKE clause. No table has extended statistics or a compression method to include.
+#[derive(Clone, Debug, Default)]
+pub struct Like {
+    /// The relation whose columns are copied.
+    pub table: RelationName,
+    /// The number of column definitions before the clause.
+    pub position: usize,
+    /// INCLUDING DEFAULTS.
+    pub defaults: bool,
+    /// INCLUDING IDENTITY.
+    pub identity: bool,
+    /// INCLUDING GENERATED.
+    pub generated: bool,
+    /// INCLUDING CONSTRAINTS: the CHECK constraints.
+    pub constraints: bool,
+    /// INCLUDING INDEXES, with PRIMARY KEY and UNIQUE constraints.
+    pub indexes: bool,
+    /// INCLUDING STORAGE.
+    pub storage: bool,
+    /// INCLUDING COMMENTS.
+    pub comments: bool,
+}
+
+impl CreateTable {
+    /// A table without columns, with the clauses that CREATE TABLE AS has, too.
+    pub(super) fn empty(
+        relation: Option<&RangeVar>,
+        options: &List,
+        on_commit: OnCommitAction,
+        source: &Source<'_>,
+    ) -> Result<Self> {
+        let persistence = required(relation)?.relpersistence;
+        Ok(CreateTable {
+            name: source.relation(relation)?,
+            temporary: persistence == b't',
+            unlogged: persistence == b'u',
+            parameters: storage::parameters(options),
+            on_commit: match on_commit {
+                OnCommitAction::ONCOMMIT_PRESERVE_ROWS => Some(CommitAction::PreserveRows),
+                OnCommitAction::ONCOMMIT_DELETE_ROWS => Some(CommitAction::DeleteRows),
+                OnCommitAction::ONCOMMIT_DROP => Some(CommitAction::Drop),
+                _ => None,
+            },
+            ..CreateTable::default()
+        })
+    }
+
+    pub(super) fn read(node: &CreateStmt, source: &Source<'_>) -> Result<Self> {
+        if node.ofTypename.is_some() {
+            return Err(not_yet("a typed table (CREATE TABLE … OF)"));
+        }
+        storage::check_tablespace(node.tablespacename.as_deref())?;
+        storage::check_access_method(node.accessMethod.as_deref())?;
+        let mut create = Self::empty(node.relation.as_deref(), &node.options, node.oncommit, source)?;
+        create.if_not_exists = node.if_not_exists;
+        create.bound = node.partbound.as_deref().map(|bound| partition_bound(bound, source));
+        create.partition_key = node.partspec.as_ref().map(|key| {
+            let strategy = source.at(key.location) + ["PARTITION", "BY"].len();
+            source.text(strategy..source.parenthesized(strategy).end + 1).to_owned()
+        });
+        for element in node.tableElts.iter().chain(&node.inhRelations).flatten() {
+            match element {
+                Node::ColumnDef(column) => {
+                    let (column, constraints) = ColumnDefinition::read(column, &create.name.name, source)?;
+                    create.columns.push(column);
+                    create.constraints.extend(constraints);
+                }
+                Node::Constraint(constraint) if constraint.indexname.is_some() => {
+                    let message = "cannot use an existing index in CREATE TABLE";
+                    return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, constraint.location));
+                }
+                Node::Constraint(constraint) => create.constraints.push(Constraint::read(constraint, None, source)?),
+                Node::TableLikeClause(clause) => create.likes.push(like(clause, create.columns.len(), source)?),
+                Node::RangeVar(parent) => create.parents.push(source.relation(Some(parent))?),
+                _ => return Err(not_yet("this element of CREATE TABLE")),
+            }
+        }
+        Ok(create)
+    }
+}
+
+/// The source text of a bound.
+pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &Source<'_>) -> String {
+    if bound.is_default {
+        return "DEFAULT".to_owned();
+    }
+    // The location is that of IN, FROM or WITH.
+    let start = source.at(bound.location);
+    let first = source.parenthesized(start);
+    let last = if bound.upperdatums.is_empty() { first } else { source.parenthesized(first.end) };
+    format!("FOR VALUES {}", source.text(start..last.end + 1))
+}
+
+fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Result<Like> {
+    let includes = |option: TableLikeOption| clause.options & option.0 as u32 != 0;
+    Ok(Like {
+        table: source.relation(clause.relation.as_deref())?,
+        position,
+        comments: includes(TableLikeOption::CREATE_TABLE_LIKE_COMMENTS),
+        constraints: includes(TableLikeOption::CREATE_TABLE_LIKE_CONSTRAINTS),
+        defaults: includes(TableLikeOption::CREATE_TABLE_LIKE_DEFAULTS),
+        generated: includes(TableLikeOption::CREATE_TABLE_LIKE_GENERATED),
+        identity: includes(TableLikeOption::CREATE_TABLE_LIKE_IDENTITY),
+        indexes: includes(TableLikeOption::CREATE_TABLE_LIKE_INDEXES),
+        storage: includes(TableLikeOption::CREATE_TABLE_LIKE_STORAGE),
+    })
+}

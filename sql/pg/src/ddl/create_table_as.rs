@@ -1,0 +1,64 @@
+//! CREATE TABLE AS, SELECT INTO and CREATE MATERIALIZED VIEW.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    nodes::{CreateTableAsStmt, IntoClause, ObjectType},
+    token,
+};
+
+use super::{
+    create_table::CreateTable,
+    source::{Source, required},
+    storage,
+};
+use crate::policy::words;
+
+/// A statement that creates a relation with the columns of a query.
+#[derive(Clone, Debug)]
+pub struct CreateTableAs {
+    /// The new relation, without columns.
+    pub table: CreateTable,
+    /// The names of the first columns.
+    pub columns: Vec<String>,
+    /// The source text of the query or of EXECUTE. Blanks stand in the place of INTO.
+    pub query: String,
+    /// The number of characters before the query.
+    pub query_at: usize,
+    /// `false` for WITH NO DATA.
+    pub with_data: bool,
+}
+
+impl CreateTableAs {
+    fn new(into: &IntoClause, query: String, query_at: usize, source: &Source<'_>) -> Result<Self> {
+        storage::check_tablespace(into.tableSpaceName.as_deref())?;
+        storage::check_access_method(into.accessMethod.as_deref())?;
+        let table = CreateTable::empty(into.rel.as_deref(), &into.options, into.onCommit, source)?;
+        Ok(CreateTableAs { table, columns: words(&into.colNames), query, query_at, with_data: !into.skipData })
+    }
+
+    pub(super) fn read(node: &CreateTableAsStmt, source: &Source<'_>) -> Result<Self> {
+        let (into, start) = (required(node.into.as_deref())?, source.behind(0, token::AS));
+        let tail: &[u16] =
+            if into.skipData { &[token::WITH, token::NO, token::DATA_P] } else { &[token::WITH, token::DATA_P] };
+        let tail_at = source.end().saturating_sub(tail.len());
+        let has_tail = tail.iter().zip(tail_at..).all(|(keyword, at)| source.is_keyword(at, *keyword));
+        let query = source.text(start..if has_tail { tail_at } else { source.end() });
+        let mut create = Self::new(into, query.to_owned(), source.characters_before(start), source)?;
+        create.table.if_not_exists = node.if_not_exists;
+        if node.objtype == ObjectType::OBJECT_MATVIEW && create.table.unlogged {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "materialized views cannot be unlogged"));
+        }
+        Ok(create)
+    }
+
+    pub(super) fn read_select(into: &IntoClause, source: &Source<'_>) -> Result<Self> {
+        let mut last = source.at(required(into.rel.as_ref())?.location);
+        let first = required((0..last).rfind(|at| source.is_keyword(*at, token::INTO)))?;
+        while source.is_sign(last + 1, b'.') {
+            last += 2;
+        }
+        let (query_at, head) = (source.characters_before(0), source.text(0..first));
+        let blanks = " ".repeat(source.characters_before(last + 1) - query_at - head.chars().count());
+        Self::new(into, format!("{head}{blanks}{}", source.text(last + 1..source.end())), query_at, source)
+    }
+}

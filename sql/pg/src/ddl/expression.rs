@@ -1,0 +1,91 @@
+//! An expression within DDL: a default, a check, an index key or predicate, USING.
+
+use rupg_common::Result;
+use rupg_sql::nodes::{FuncCall, Node};
+
+use super::source::required;
+use crate::{
+    parsed::{name_of, parse, quoted},
+    policy::words,
+};
+
+/// An expression that has been parsed and not analysed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expression {
+    /// The source text, from the first token to the last.
+    pub text: String,
+    /// What the top of the parse tree is.
+    pub form: ExpressionForm,
+}
+
+/// The forms of an expression that DDL tells apart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExpressionForm {
+    /// NULL, or a cast of NULL.
+    Null,
+    /// The column with this name.
+    Column(String),
+    /// One cast of the column with this name.
+    ColumnCast(String),
+    /// `nextval` of this string constant.
+    NextValue(String),
+    /// Another function call.
+    Call,
+    /// Anything else.
+    Other,
+}
+
+impl Expression {
+    pub(super) fn new(node: Option<&Node>, text: &str) -> Self {
+        Expression { text: text.to_owned(), form: form(node) }
+    }
+
+    /// A reference to a column.
+    pub fn column(name: &str) -> Self {
+        Expression { text: quoted(name), form: ExpressionForm::Column(name.to_owned()) }
+    }
+
+    /// Parses the text that a descriptor stores. 42601.
+    pub fn parse(text: &str) -> Result<Self> {
+        let target = match parse(&format!("SELECT ({text})"))?.pop().map(|parsed| parsed.node) {
+            Some(Node::SelectStmt(mut select)) => select.targetList.pop().flatten(),
+            _ => None,
+        };
+        let Some(Node::ResTarget(target)) = target else { return required(None) };
+        Ok(Expression::new(target.val.as_ref(), text))
+    }
+}
+
+fn form(node: Option<&Node>) -> ExpressionForm {
+    match node {
+        Some(Node::A_Const(constant)) if constant.isnull => ExpressionForm::Null,
+        Some(Node::ColumnRef(column)) if let [Some(Node::String(name))] = &column.fields[..] => {
+            ExpressionForm::Column(name.to_string())
+        }
+        Some(Node::TypeCast(cast)) => match form(cast.arg.as_ref()) {
+            ExpressionForm::Null => ExpressionForm::Null,
+            ExpressionForm::Column(name) => ExpressionForm::ColumnCast(name),
+            _ => ExpressionForm::Other,
+        },
+        Some(Node::FuncCall(call)) => sequence_of(call).map_or(ExpressionForm::Call, ExpressionForm::NextValue),
+        Some(Node::CoalesceExpr(_) | Node::MinMaxExpr(_)) => ExpressionForm::Call,
+        _ => ExpressionForm::Other,
+    }
+}
+
+fn sequence_of(call: &FuncCall) -> Option<String> {
+    let is_plain = call.over.is_none() && call.agg_filter.is_none() && call.agg_order.is_empty() && !call.agg_distinct;
+    let name = words(&call.funcname);
+    let [Some(argument)] = &call.args[..] else { return None };
+    string_constant(argument).filter(|_| is_plain && (name == ["nextval"] || name == ["pg_catalog", "nextval"]))
+}
+
+fn string_constant(node: &Node) -> Option<String> {
+    match node {
+        Node::A_Const(constant) if let Some(Node::String(text)) = &constant.val => Some(text.to_string()),
+        Node::TypeCast(cast) if matches!(&*name_of(&cast.typeName.as_ref()?.names).1, "regclass" | "text") => {
+            string_constant(cast.arg.as_ref()?)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,252 @@
+//! DDL and its neighbours LOCK and SET CONSTRAINTS, as typed statements (manual, SQL Commands).
+//!
+//! ```text
+//!   Parsed ── Utility::of ──► CreateTable, AlterTable, CreateIndex …     names unresolved; expressions and queries as source text
+//! ```
+//!
+//! A clause of the parse tree becomes a field or an error. The exceptions tune PostgreSQL's storage: the default tablespace, the access
+//! method `heap`, a column's compression, and UNLOGGED of a sequence. Error positions are bytes of the parsed text.
+
+mod alter_table;
+mod column;
+mod constraint;
+mod create_index;
+mod create_table;
+mod create_table_as;
+mod expression;
+mod name;
+mod sequence;
+mod source;
+mod storage;
+mod tag;
+
+use rupg_common::Result;
+use rupg_sql::nodes::{DropBehavior, List, Node, ObjectType};
+
+pub use self::{
+    alter_table::{AlterAction, AlterTable, ColumnAction, Hint, TriggerSelection},
+    column::{ColumnDefinition, ColumnValue, IdentityClause},
+    constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
+    create_index::{CreateIndex, IndexKey},
+    create_table::{CommitAction, CreateTable, Like},
+    create_table_as::CreateTableAs,
+    expression::{Expression, ExpressionForm},
+    name::{RelationName, TypeName},
+    sequence::{AlterSequence, CreateSequence, SequenceOptions},
+    storage::Parameter,
+};
+use crate::parsed::Parsed;
+use source::Source;
+
+/// A statement of this module.
+#[derive(Clone, Debug)]
+pub enum Utility {
+    /// One change of tables, indexes or sequences.
+    Ddl(Box<Ddl>),
+    /// CREATE TABLE AS and SELECT INTO.
+    CreateTableAs(Box<CreateTableAs>),
+    /// CREATE MATERIALIZED VIEW.
+    CreateMaterializedView(Box<CreateTableAs>),
+    /// REFRESH MATERIALIZED VIEW.
+    Refresh(Refresh),
+    /// LOCK.
+    Lock(Lock),
+    /// SET CONSTRAINTS.
+    SetConstraints(SetConstraints),
+    /// The command tag of a DROP, or of a statement for [`crate::Names::define`].
+    Define(&'static str),
+}
+
+/// One change of tables, indexes or sequences.
+#[derive(Clone, Debug)]
+pub enum Ddl {
+    /// CREATE TABLE.
+    CreateTable(CreateTable),
+    /// CREATE INDEX.
+    CreateIndex(CreateIndex),
+    /// ALTER of a table, an index or a materialized view; RENAME and SET SCHEMA of a sequence.
+    AlterTable(AlterTable),
+    /// CREATE SEQUENCE.
+    CreateSequence(CreateSequence),
+    /// ALTER SEQUENCE with options.
+    AlterSequence(AlterSequence),
+    /// TRUNCATE.
+    Truncate(Truncate),
+    /// DROP COLLATION.
+    DropCollation {
+        /// The collations.
+        names: Vec<RelationName>,
+        /// IF EXISTS.
+        if_exists: bool,
+    },
+}
+
+/// A table in the list of TRUNCATE or LOCK.
+#[derive(Clone, Debug)]
+pub struct TableTarget {
+    /// The table.
+    pub name: RelationName,
+    /// ONLY.
+    pub only: bool,
+}
+
+/// TRUNCATE.
+#[derive(Clone, Debug)]
+pub struct Truncate {
+    /// The tables, in the order of the text.
+    pub tables: Vec<TableTarget>,
+    /// RESTART IDENTITY.
+    pub restart_identity: bool,
+    /// CASCADE.
+    pub cascade: bool,
+}
+
+/// LOCK.
+#[derive(Clone, Debug)]
+pub struct Lock {
+    /// The tables, in the order of the text.
+    pub tables: Vec<TableTarget>,
+    /// The lock mode, from 0 for ACCESS SHARE to 7 for ACCESS EXCLUSIVE.
+    pub mode: usize,
+    /// NOWAIT.
+    pub nowait: bool,
+}
+
+/// REFRESH MATERIALIZED VIEW.
+#[derive(Clone, Debug)]
+pub struct Refresh {
+    /// The materialized view.
+    pub name: RelationName,
+    /// CONCURRENTLY.
+    pub concurrently: bool,
+    /// `false` for WITH NO DATA.
+    pub with_data: bool,
+}
+
+/// SET CONSTRAINTS.
+#[derive(Clone, Debug)]
+pub struct SetConstraints {
+    /// The constraints; `None` for ALL.
+    pub names: Option<Vec<RelationName>>,
+    /// `true` for DEFERRED, `false` for IMMEDIATE.
+    pub deferred: bool,
+}
+
+impl Ddl {
+    /// The command tag.
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Ddl::CreateTable(_) => "CREATE TABLE",
+            Ddl::CreateIndex(_) => "CREATE INDEX",
+            Ddl::AlterTable(alter) => alter.class.alter_tag(),
+            Ddl::CreateSequence(_) => "CREATE SEQUENCE",
+            Ddl::AlterSequence(_) => "ALTER SEQUENCE",
+            Ddl::Truncate(_) => "TRUNCATE TABLE",
+            Ddl::DropCollation { .. } => "DROP COLLATION",
+        }
+    }
+}
+
+impl Utility {
+    /// Reads a statement of a session in `database`. `None` for a statement of another module.
+    ///
+    /// 0A000 names a statement or a clause that FlareDB lacks. 42601 and others report clauses that contradict each other.
+    pub fn of(parsed: &Parsed, database: &str) -> Result<Option<Self>> {
+        let source = &Source::new(parsed, database)?;
+        let ddl = |ddl| Utility::Ddl(Box::new(ddl));
+        Ok(Some(match &parsed.node {
+            Node::CreateStmt(create) => ddl(Ddl::CreateTable(CreateTable::read(create, source)?)),
+            Node::IndexStmt(create) => ddl(Ddl::CreateIndex(CreateIndex::read(create, source)?)),
+            Node::CreateSeqStmt(create) => ddl(Ddl::CreateSequence(CreateSequence::read(create, source)?)),
+            Node::AlterSeqStmt(alter) => ddl(Ddl::AlterSequence(AlterSequence::read(alter, source)?)),
+            Node::TruncateStmt(truncate) => ddl(Ddl::Truncate(Truncate {
+                tables: targets(&truncate.relations, source)?,
+                restart_identity: truncate.restart_seqs,
+                cascade: truncate.behavior == DropBehavior::DROP_CASCADE,
+            })),
+            Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_COLLATION => {
+                let name = |node: &Node| if let Node::List(parts) = node { Some(source.name(parts)) } else { None };
+                let names = drop.objects.iter().flatten().filter_map(name).collect::<Result<_>>()?;
+                ddl(Ddl::DropCollation { names, if_exists: drop.missing_ok })
+            }
+            Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_MATVIEW => {
+                Utility::CreateMaterializedView(Box::new(CreateTableAs::read(create, source)?))
+            }
+            Node::CreateTableAsStmt(create) => Utility::CreateTableAs(Box::new(CreateTableAs::read(create, source)?)),
+            Node::SelectStmt(_) => match parsed.select_into() {
+                Some(into) => Utility::CreateTableAs(Box::new(CreateTableAs::read_select(into, source)?)),
+                None => return Ok(None),
+            },
+            Node::RefreshMatViewStmt(refresh) => Utility::Refresh(Refresh {
+                name: source.relation(refresh.relation.as_deref())?,
+                concurrently: refresh.concurrent,
+                with_data: !refresh.skipData,
+            }),
+            Node::LockStmt(lock) => Utility::Lock(Lock {
+                tables: targets(&lock.relations, source)?,
+                mode: lock.mode.clamp(1, 8) as usize - 1,
+                nowait: lock.nowait,
+            }),
+            Node::ConstraintsSetStmt(set) => {
+                let names = Vec::from_iter(targets(&set.constraints, source)?.into_iter().map(|target| target.name));
+                let names = (!names.is_empty()).then_some(names);
+                Utility::SetConstraints(SetConstraints { names, deferred: set.deferred })
+            }
+            node => match AlterTable::read(node, source)? {
+                Some(alter) => ddl(Ddl::AlterTable(alter)),
+                None => return Ok(tag::of_definition(node)?.map(Utility::Define)),
+            },
+        }))
+    }
+}
+
+fn targets(relations: &List, source: &Source<'_>) -> Result<Vec<TableTarget>> {
+    let target = |node: &Node| {
+        let Node::RangeVar(relation) = node else { return None };
+        Some(source.relation(Some(relation)).map(|name| TableTarget { name, only: !relation.inh }))
+    };
+    relations.iter().flatten().filter_map(target).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parsed::parse;
+
+    fn read(text: &str) -> Result<Option<Utility>> {
+        Utility::of(&parse(text).unwrap()[0], "postgres")
+    }
+
+    #[test]
+    fn refusals_name_the_feature() {
+        for (text, feature) in [
+            ("create text search configuration c (copy = english)", "CREATE TEXT SEARCH CONFIGURATION"),
+            ("drop /* table */ foreign data wrapper w", "DROP FOREIGN DATA WRAPPER"),
+            ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
+            ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
+            ("create table t (a int, exclude (a with =) where (a > 0))", "an EXCLUDE constraint"),
+            ("alter table t add a int, add exclude using gist (a with &&)", "an EXCLUDE constraint"),
+            ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),
+            ("create table t of pair", "a typed table (CREATE TABLE … OF)"),
+            ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert_eq!(
+                (error.state().as_str(), error.message()),
+                ("0A000", &*format!("{feature} is not supported yet"))
+            );
+        }
+    }
+
+    #[test]
+    fn tags_come_from_the_tree() {
+        for (text, tag) in [
+            ("create /* table */ or replace procedure p() language sql as ''", "CREATE PROCEDURE"),
+            ("alter type t rename attribute a to b", "ALTER TYPE"),
+            ("alter view v rename a to b", "ALTER VIEW"),
+            ("drop materialized view m", "DROP MATERIALIZED VIEW"),
+        ] {
+            assert!(matches!(read(text), Ok(Some(Utility::Define(found))) if found == tag), "{text}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Names of relations and types, as a statement has them.
+
+use std::fmt;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{self, List, Node, RangeVar};
+
+use super::source::{Source, error_at, owned, required};
+use crate::{
+    parsed::{TableName, quoted},
+    policy::words,
+};
+
+/// The name of an object in a schema. It is displayed as SQL, with quotes where they are needed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RelationName {
+    /// `None`: the search path decides.
+    pub schema: Option<String>,
+    /// The name within the schema.
+    pub name: String,
+}
+
+impl RelationName {
+    /// A name with its schema.
+    pub fn qualified(schema: &str, name: &str) -> Self {
+        RelationName { schema: Some(schema.to_owned()), name: name.to_owned() }
+    }
+
+    /// The name as messages have it, without quotes.
+    pub fn shown(&self) -> String {
+        self.schema.as_ref().map_or_else(|| self.name.clone(), |schema| format!("{schema}.{}", self.name))
+    }
+
+    /// The schema and the name.
+    pub fn pair(&self) -> TableName {
+        (self.schema.clone(), self.name.clone())
+    }
+}
+
+impl fmt::Display for RelationName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.schema.iter().try_for_each(|schema| write!(f, "{}.", quoted(schema)))?;
+        f.write_str(&quoted(&self.name))
+    }
+}
+
+/// The type of a column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TypeName {
+    /// A type that a statement names. The grammar makes `integer` into `pg_catalog.int4`.
+    Named {
+        /// The type, or the type of the array's elements.
+        name: RelationName,
+        /// The constants in parentheses, as SQL.
+        modifiers: Vec<String>,
+        /// Brackets or ARRAY follow.
+        is_array: bool,
+    },
+    /// The oid and the `atttypmod` of a column that is copied from a relation or a query.
+    Resolved(u32, i32),
+}
+
+fn other_database(name: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cross-database references are not implemented: {name}"))
+}
+
+impl Source<'_> {
+    /// 0A000 for a relation of another database.
+    pub fn relation(&self, relation: Option<&RangeVar>) -> Result<RelationName> {
+        let relation = required(relation)?;
+        let name = RelationName { schema: owned(&relation.schemaname), name: required(owned(&relation.relname))? };
+        match relation.catalogname.as_deref().filter(|database| *database != self.database) {
+            Some(database) => Err(other_database(&format!("\"{database}.{}\"", name.shown()))),
+            None => Ok(name),
+        }
+    }
+
+    /// A name that the grammar gives as a list. 0A000 for another database, 42601 for more than three parts.
+    pub fn name(&self, parts: &[Option<Node>]) -> Result<RelationName> {
+        match &words(parts)[..] {
+            [name] => Ok(RelationName { schema: None, name: name.clone() }),
+            all @ [database, _, _] if database != self.database => Err(other_database(&all.join("."))),
+            [schema, name] | [_, schema, name] => Ok(RelationName::qualified(schema, name)),
+            all => {
+                let message = format!("improper qualified name (too many dotted names): {}", all.join("."));
+                Err(Error::new(SqlState::SYNTAX_ERROR, message))
+            }
+        }
+    }
+
+    pub fn optional_name(&self, parts: &List) -> Result<Option<RelationName>> {
+        (!parts.is_empty()).then(|| self.name(parts)).transpose()
+    }
+
+    pub fn type_name(&self, node: &nodes::TypeName) -> Result<TypeName> {
+        let modifier = |modifier: &Node| {
+            let value = match modifier {
+                Node::A_Const(constant) => constant.val.as_ref(),
+                Node::ColumnRef(word) if word.fields.len() == 1 => word.fields[0].as_ref(),
+                _ => None,
+            };
+            match value {
+                Some(Node::Integer(number)) => Ok(number.to_string()),
+                Some(Node::Float(text) | Node::String(text)) => Ok(format!("'{}'", text.replace('\'', "''"))),
+                _ => {
+                    let message = "type modifiers must be simple constants or identifiers";
+                    Err(error_at(SqlState::SYNTAX_ERROR, message, node.location))
+                }
+            }
+        };
+        Ok(TypeName::Named {
+            name: self.name(&node.names)?,
+            modifiers: node.typmods.iter().flatten().map(modifier).collect::<Result<_>>()?,
+            is_array: !node.arrayBounds.is_empty(),
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! CREATE SEQUENCE, ALTER SEQUENCE, and the options of identity columns.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{AlterSeqStmt, CreateSeqStmt, List, Node};
+
+use super::{
+    name::{RelationName, TypeName},
+    source::{Source, error_at, required},
+};
+use crate::parsed::not_yet;
+
+/// CREATE SEQUENCE.
+#[derive(Clone, Debug)]
+pub struct CreateSequence {
+    /// The new sequence.
+    pub name: RelationName,
+    /// TEMPORARY.
+    pub temporary: bool,
+    /// IF NOT EXISTS.
+    pub if_not_exists: bool,
+    /// The options.
+    pub options: SequenceOptions,
+}
+
+/// ALTER SEQUENCE with options.
+#[derive(Clone, Debug)]
+pub struct AlterSequence {
+    /// The sequence.
+    pub name: RelationName,
+    /// IF EXISTS.
+    pub if_exists: bool,
+    /// The options.
+    pub options: SequenceOptions,
+}
+
+/// The options of a sequence; `None` for each that the statement omits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SequenceOptions {
+    /// AS.
+    pub type_name: Option<TypeName>,
+    /// INCREMENT.
+    pub increment: Option<i64>,
+    /// MINVALUE; `Some(None)` for NO MINVALUE.
+    pub min: Option<Option<i64>>,
+    /// MAXVALUE; `Some(None)` for NO MAXVALUE.
+    pub max: Option<Option<i64>>,
+    /// START.
+    pub start: Option<i64>,
+    /// RESTART; `Some(None)` without a value.
+    pub restart: Option<Option<i64>>,
+    /// CACHE.
+    pub cache: Option<i64>,
+    /// CYCLE or NO CYCLE.
+    pub cycle: Option<bool>,
+    /// The table and the column of OWNED BY; `Some(None)` for NONE.
+    pub owner: Option<Option<(RelationName, String)>>,
+    /// SEQUENCE NAME of an identity column.
+    pub name: Option<RelationName>,
+    /// SET GENERATED of an identity column: `true` for ALWAYS.
+    pub always: Option<bool>,
+}
+
+impl CreateSequence {
+    pub(super) fn read(node: &CreateSeqStmt, source: &Source<'_>) -> Result<Self> {
+        Ok(CreateSequence {
+            name: source.relation(node.sequence.as_deref())?,
+            temporary: required(node.sequence.as_ref())?.relpersistence == b't',
+            if_not_exists: node.if_not_exists,
+            options: SequenceOptions::read(&node.options, false, source)?,
+        })
+    }
+}
+
+impl AlterSequence {
+    pub(super) fn read(node: &AlterSeqStmt, source: &Source<'_>) -> Result<Self> {
+        let options = SequenceOptions::read(&node.options, false, source)?;
+        Ok(AlterSequence { name: source.relation(node.sequence.as_deref())?, if_exists: node.missing_ok, options })
+    }
+}
+
+impl SequenceOptions {
+    /// The options of a new identity column, whose sequence has the column's type.
+    pub(super) fn of_identity(list: &List, source: &Source<'_>) -> Result<Self> {
+        Self::read(list, true, source)
+    }
+
+    /// 42601 for an option that is repeated or out of place; 22P02 and 22003 for a number that is no bigint.
+    pub(super) fn read(list: &List, is_new_identity: bool, source: &Source<'_>) -> Result<Self> {
+        let (mut options, mut seen) = (SequenceOptions::default(), Vec::from_iter(is_new_identity.then_some("as")));
+        for node in list.iter().flatten() {
+            let Node::DefElem(option) = node else { continue };
+            let name = option.defname.as_deref().unwrap_or_default();
+            if seen.contains(&name) {
+                return Err(error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", option.location));
+            }
+            seen.push(name);
+            let number = match &option.arg {
+                Some(Node::Integer(number)) => Some(i64::from(*number)),
+                Some(Node::Float(digits)) => Some(rupg_types::int8_in(digits).map_err(rupg_func::type_error)?),
+                _ => None,
+            };
+            match (name, &option.arg) {
+                ("as", Some(Node::TypeName(type_name))) => options.type_name = Some(source.type_name(type_name)?),
+                ("increment", _) => options.increment = number,
+                ("minvalue", _) => options.min = Some(number),
+                ("maxvalue", _) => options.max = Some(number),
+                ("start", _) => options.start = number,
+                ("restart", _) => options.restart = Some(number),
+                ("cache", _) => options.cache = number,
+                ("cycle", Some(Node::Boolean(cycles))) => options.cycle = Some(*cycles),
+                ("generated", _) => options.always = Some(number == Some(b'a'.into())),
+                ("owned_by", _) if is_new_identity => return Err(not_yet("OWNED BY of an identity column")),
+                ("owned_by", Some(Node::List(parts))) => options.owner = Some(owner(parts, source)?),
+                ("sequence_name", Some(Node::List(parts))) if is_new_identity => {
+                    options.name = Some(source.name(parts)?)
+                }
+                ("logged" | "unlogged", _) if is_new_identity => {}
+                _ => {
+                    let message = format!("invalid sequence option {}", name.replace('_', " ").to_uppercase());
+                    return Err(error_at(SqlState::SYNTAX_ERROR, message, option.location));
+                }
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn owner(parts: &List, source: &Source<'_>) -> Result<Option<(RelationName, String)>> {
+    match &parts[..] {
+        [Some(Node::String(word))] if &**word == "none" => Ok(None),
+        [table @ .., Some(Node::String(column))] if !table.is_empty() => {
+            Ok(Some((source.name(table)?, column.to_string())))
+        }
+        _ => Err(Error::new(SqlState::SYNTAX_ERROR, "invalid OWNED BY option")
+            .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")),
+    }
+}

@@ -1,0 +1,111 @@
+//! The tokens of a parsed statement. The parse tree says where a clause begins; the tokens say where it ends.
+
+use std::ops::Range;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{Lexer, character, nodes::Str};
+
+use crate::parsed::Parsed;
+
+struct Token {
+    kind: u16,
+    bytes: Range<usize>,
+    /// The number of parentheses and brackets around the token. A parenthesis is outside of its own pair.
+    depth: usize,
+}
+
+/// A statement's tokens. Methods take and return token indexes; the number of tokens stands for "not found".
+pub(super) struct Source<'a> {
+    text: &'a str,
+    tokens: Vec<Token>,
+    /// The only database that may qualify a name.
+    pub database: &'a str,
+}
+
+impl<'a> Source<'a> {
+    pub fn new(parsed: &'a Parsed, database: &'a str) -> Result<Self> {
+        let (text, range) = parsed.source();
+        let (mut lexer, mut tokens, mut depth) = (Lexer::new(&text[range.clone()]), Vec::new(), 0usize);
+        while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+            let is_one_of = |signs: &[u8]| signs.iter().any(|sign| character(*sign) == Some(token.kind));
+            depth = depth.saturating_sub(usize::from(is_one_of(b")]")));
+            tokens.push(Token { kind: token.kind, bytes: range.start + token.start..range.start + token.end, depth });
+            depth += usize::from(is_one_of(b"(["));
+        }
+        Ok(Source { text, tokens, database })
+    }
+
+    /// The number of tokens.
+    pub fn end(&self) -> usize {
+        self.tokens.len()
+    }
+
+    /// The token at a location of the parse tree.
+    pub fn at(&self, location: i32) -> usize {
+        self.tokens.partition_point(|token| token.bytes.start < usize::try_from(location).unwrap_or_default())
+    }
+
+    pub fn is_sign(&self, at: usize, sign: u8) -> bool {
+        self.tokens.get(at).is_some_and(|token| Some(token.kind) == character(sign))
+    }
+
+    /// A keyword behind a period is a name.
+    pub fn is_keyword(&self, at: usize, keyword: u16) -> bool {
+        self.tokens.get(at).is_some_and(|token| token.kind == keyword) && !(at > 0 && self.is_sign(at - 1, b'.'))
+    }
+
+    fn find(&self, from: usize, is_wanted: impl Fn(usize) -> bool) -> usize {
+        (from..self.end()).find(|at| is_wanted(*at)).unwrap_or(self.end())
+    }
+
+    /// The token behind the next such keyword at the depth of `from`.
+    pub fn behind(&self, from: usize, keyword: u16) -> usize {
+        self.find(from, |at| self.tokens[at].depth == self.tokens[from].depth && self.is_keyword(at, keyword)) + 1
+    }
+
+    /// The tokens within the next pair of parentheses.
+    pub fn parenthesized(&self, from: usize) -> Range<usize> {
+        let open = self.find(from, |at| self.is_sign(at, b'('));
+        open + 1..self.find(open + 1, |at| self.tokens[at].depth == self.tokens[open].depth)
+    }
+
+    /// The comma or the closing parenthesis that ends the list item with the token `from`.
+    pub fn item_end(&self, from: usize) -> usize {
+        self.find(from, |at| {
+            let (depth, own) = (self.tokens[at].depth, self.tokens[from].depth);
+            depth < own || (depth == own && self.is_sign(at, b','))
+        })
+    }
+
+    /// The items of the list that begins with the token `from`.
+    pub fn items(&self, from: usize) -> impl Iterator<Item = Range<usize>> {
+        let next =
+            |last: &Range<usize>| self.is_sign(last.end, b',').then(|| last.end + 1..self.item_end(last.end + 1));
+        std::iter::successors(Some(from..self.item_end(from)), next)
+    }
+
+    /// The source text from the first of these tokens to the last.
+    pub fn text(&self, tokens: Range<usize>) -> &'a str {
+        let tokens = self.tokens.get(tokens).unwrap_or_default();
+        tokens.first().zip(tokens.last()).map_or("", |(first, last)| &self.text[first.bytes.start..last.bytes.end])
+    }
+
+    /// The number of characters before a token.
+    pub fn characters_before(&self, at: usize) -> usize {
+        self.text[..self.tokens.get(at).map_or(self.text.len(), |token| token.bytes.start)].chars().count()
+    }
+}
+
+/// An error at a location of the parse tree.
+pub(super) fn error_at(state: SqlState, message: impl Into<String>, location: i32) -> Error {
+    Error::new(state, message).with_position(usize::try_from(location).ok())
+}
+
+/// A node that the grammar always sets.
+pub(super) fn required<T>(node: Option<T>) -> Result<T> {
+    node.ok_or_else(|| Error::internal("the parse tree lacks a node"))
+}
+
+pub(super) fn owned(name: &Option<Str>) -> Option<String> {
+    name.as_deref().map(str::to_owned)
+}

@@ -1,0 +1,58 @@
+//! Clauses about PostgreSQL's storage. FlareDB has one tablespace and one table access method, and compresses all rows.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{List, Node};
+
+use crate::policy::words;
+
+/// The name of a storage parameter, and its value. RESET has no value.
+pub type Parameter = (String, Option<String>);
+
+/// The list of WITH or SET. A parameter without a value is `true`.
+pub(super) fn parameters(list: &List) -> Vec<Parameter> {
+    let parameter = |node: &Node| {
+        let Node::DefElem(option) = node else { return None };
+        let value = match &option.arg {
+            Some(Node::Integer(number)) => number.to_string(),
+            Some(Node::Boolean(truth)) => truth.to_string(),
+            Some(Node::Float(text) | Node::String(text)) => text.to_string(),
+            // The grammar reads an unreserved word such as `off` as a type.
+            Some(Node::TypeName(word)) => words(&word.names).join("."),
+            Some(Node::List(operator)) => words(operator).join("."),
+            _ => "true".to_owned(),
+        };
+        let name = Vec::from_iter(option.defnamespace.as_deref().into_iter().chain(option.defname.as_deref()));
+        Some((name.join("."), Some(value)))
+    };
+    list.iter().flatten().filter_map(parameter).collect()
+}
+
+/// 42704 for an unknown tablespace, 22023 for `pg_global`.
+pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
+    match name {
+        None | Some("pg_default") => Ok(()),
+        Some("pg_global") => {
+            let message = "only shared relations can be placed in pg_global tablespace";
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist"))),
+    }
+}
+
+/// 42704 for an unknown table access method.
+pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
+    match name {
+        None | Some("heap") => Ok(()),
+        Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"))),
+    }
+}
+
+/// 22023 for an unknown compression method.
+pub(super) fn check_compression(name: Option<&str>) -> Result<()> {
+    match name {
+        None | Some("default" | "pglz" | "lz4") => Ok(()),
+        Some(name) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid compression method \"{name}\"")))
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The command tags of CREATE, ALTER and DROP, by the statement's node.
+
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
+
+use crate::parsed::not_yet;
+
+/// A position in [`Tags`].
+#[derive(Clone, Copy)]
+enum Verb {
+    Create,
+    Alter,
+    Drop,
+}
+
+type Tags = [&'static str; 3];
+
+macro_rules! tags {
+    ($kind:literal) => {
+        [concat!("CREATE ", $kind), concat!("ALTER ", $kind), concat!("DROP ", $kind)]
+    };
+}
+
+/// The kinds of objects that users can create.
+const SUPPORTED: &[(O, Tags)] = &[
+    (O::OBJECT_VIEW, tags!("VIEW")),
+    (O::OBJECT_FUNCTION, tags!("FUNCTION")),
+    (O::OBJECT_PROCEDURE, tags!("PROCEDURE")),
+    (O::OBJECT_ROUTINE, tags!("ROUTINE")),
+    (O::OBJECT_AGGREGATE, tags!("AGGREGATE")),
+    (O::OBJECT_TYPE, tags!("TYPE")),
+    (O::OBJECT_DOMAIN, tags!("DOMAIN")),
+    (O::OBJECT_SCHEMA, tags!("SCHEMA")),
+    (O::OBJECT_RULE, tags!("RULE")),
+    (O::OBJECT_TRIGGER, tags!("TRIGGER")),
+    (O::OBJECT_EXTENSION, tags!("EXTENSION")),
+    (O::OBJECT_OPERATOR, tags!("OPERATOR")),
+    (O::OBJECT_TABLE, tags!("TABLE")),
+    (O::OBJECT_INDEX, tags!("INDEX")),
+    (O::OBJECT_SEQUENCE, tags!("SEQUENCE")),
+    (O::OBJECT_MATVIEW, tags!("MATERIALIZED VIEW")),
+];
+
+/// The kinds whose statements answer 0A000.
+const UNSUPPORTED: &[(O, Tags)] = &[
+    (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
+    (O::OBJECT_CAST, tags!("CAST")),
+    (O::OBJECT_COLLATION, tags!("COLLATION")),
+    (O::OBJECT_CONVERSION, tags!("CONVERSION")),
+    (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
+    (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),
+    (O::OBJECT_FOREIGN_SERVER, tags!("SERVER")),
+    (O::OBJECT_FOREIGN_TABLE, tags!("FOREIGN TABLE")),
+    (O::OBJECT_LANGUAGE, tags!("LANGUAGE")),
+    (O::OBJECT_OPCLASS, tags!("OPERATOR CLASS")),
+    (O::OBJECT_OPFAMILY, tags!("OPERATOR FAMILY")),
+    (O::OBJECT_PUBLICATION, tags!("PUBLICATION")),
+    (O::OBJECT_SUBSCRIPTION, tags!("SUBSCRIPTION")),
+    (O::OBJECT_STATISTIC_EXT, tags!("STATISTICS")),
+    (O::OBJECT_TABLESPACE, tags!("TABLESPACE")),
+    (O::OBJECT_TRANSFORM, tags!("TRANSFORM")),
+    (O::OBJECT_TSCONFIGURATION, tags!("TEXT SEARCH CONFIGURATION")),
+    (O::OBJECT_TSDICTIONARY, tags!("TEXT SEARCH DICTIONARY")),
+    (O::OBJECT_TSPARSER, tags!("TEXT SEARCH PARSER")),
+    (O::OBJECT_TSTEMPLATE, tags!("TEXT SEARCH TEMPLATE")),
+    (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
+];
+
+/// The tag of a definition; `None` for another statement. 0A000 with the statement's name for one that FlareDB lacks.
+pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
+    let tag = |kinds: &[(O, Tags)]| {
+        let (verb, kind) = verb_and_kind(node)?;
+        kinds.iter().find(|(known, _)| *known == kind).map(|(_, tags)| tags[verb as usize])
+    };
+    let missing = match node {
+        Node::CommentStmt(_) => return Ok(Some("COMMENT")),
+        Node::AlterObjectDependsStmt(_) => Some("ALTER … DEPENDS ON EXTENSION"),
+        Node::AlterTableMoveAllStmt(_) => Some("ALTER … ALL IN TABLESPACE"),
+        Node::AlterDatabaseRefreshCollStmt(_) => Some("ALTER DATABASE … REFRESH COLLATION VERSION"),
+        Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
+        Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
+        Node::LoadStmt(_) => Some("LOAD"),
+        _ => tag(UNSUPPORTED),
+    };
+    missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
+}
+
+/// The kind behind ALTER in a RENAME, also in that of a column or a constraint.
+pub(super) fn renamed_kind(rename: &RenameStmt) -> O {
+    match rename.renameType {
+        O::OBJECT_COLUMN | O::OBJECT_ATTRIBUTE => rename.relationType,
+        O::OBJECT_TABCONSTRAINT => O::OBJECT_TABLE,
+        O::OBJECT_DOMCONSTRAINT => O::OBJECT_DOMAIN,
+        kind => kind,
+    }
+}
+
+fn verb_and_kind(node: &Node) -> Option<(Verb, O)> {
+    use Verb::{Alter, Create, Drop};
+    Some(match node {
+        Node::DefineStmt(define) => (Create, define.kind),
+        Node::DropStmt(drop) => (Drop, drop.removeType),
+        Node::RenameStmt(rename) => (Alter, renamed_kind(rename)),
+        Node::AlterObjectSchemaStmt(alter) => (Alter, alter.objectType),
+        Node::AlterTableStmt(alter) => (Alter, alter.objtype),
+        Node::AlterFunctionStmt(alter) => (Alter, alter.objtype),
+        Node::CreateFunctionStmt(create) if create.is_procedure => (Create, O::OBJECT_PROCEDURE),
+        Node::ViewStmt(_) => (Create, O::OBJECT_VIEW),
+        Node::CreateFunctionStmt(_) => (Create, O::OBJECT_FUNCTION),
+        Node::CompositeTypeStmt(_) | Node::CreateEnumStmt(_) | Node::CreateRangeStmt(_) => (Create, O::OBJECT_TYPE),
+        Node::AlterEnumStmt(_) | Node::AlterTypeStmt(_) => (Alter, O::OBJECT_TYPE),
+        Node::CreateDomainStmt(_) => (Create, O::OBJECT_DOMAIN),
+        Node::AlterDomainStmt(_) => (Alter, O::OBJECT_DOMAIN),
+        Node::CreateSchemaStmt(_) => (Create, O::OBJECT_SCHEMA),
+        Node::RuleStmt(_) => (Create, O::OBJECT_RULE),
+        Node::CreateTrigStmt(_) => (Create, O::OBJECT_TRIGGER),
+        Node::CreateExtensionStmt(_) => (Create, O::OBJECT_EXTENSION),
+        Node::AlterExtensionStmt(_) | Node::AlterExtensionContentsStmt(_) => (Alter, O::OBJECT_EXTENSION),
+        Node::AlterOperatorStmt(_) => (Alter, O::OBJECT_OPERATOR),
+        Node::CreateAmStmt(_) => (Create, O::OBJECT_ACCESS_METHOD),
+        Node::CreateCastStmt(_) => (Create, O::OBJECT_CAST),
+        Node::AlterCollationStmt(_) => (Alter, O::OBJECT_COLLATION),
+        Node::CreateConversionStmt(_) => (Create, O::OBJECT_CONVERSION),
+        Node::CreateEventTrigStmt(_) => (Create, O::OBJECT_EVENT_TRIGGER),
+        Node::AlterEventTrigStmt(_) => (Alter, O::OBJECT_EVENT_TRIGGER),
+        Node::CreateFdwStmt(_) => (Create, O::OBJECT_FDW),
+        Node::AlterFdwStmt(_) => (Alter, O::OBJECT_FDW),
+        Node::CreateForeignServerStmt(_) => (Create, O::OBJECT_FOREIGN_SERVER),
+        Node::AlterForeignServerStmt(_) => (Alter, O::OBJECT_FOREIGN_SERVER),
+        Node::CreateForeignTableStmt(_) => (Create, O::OBJECT_FOREIGN_TABLE),
+        Node::CreatePLangStmt(_) => (Create, O::OBJECT_LANGUAGE),
+        Node::CreateOpClassStmt(_) => (Create, O::OBJECT_OPCLASS),
+        Node::CreateOpFamilyStmt(_) => (Create, O::OBJECT_OPFAMILY),
+        Node::AlterOpFamilyStmt(_) => (Alter, O::OBJECT_OPFAMILY),
+        Node::CreatePublicationStmt(_) => (Create, O::OBJECT_PUBLICATION),
+        Node::AlterPublicationStmt(_) => (Alter, O::OBJECT_PUBLICATION),
+        Node::CreateSubscriptionStmt(_) => (Create, O::OBJECT_SUBSCRIPTION),
+        Node::AlterSubscriptionStmt(_) => (Alter, O::OBJECT_SUBSCRIPTION),
+        Node::DropSubscriptionStmt(_) => (Drop, O::OBJECT_SUBSCRIPTION),
+        Node::CreateStatsStmt(_) => (Create, O::OBJECT_STATISTIC_EXT),
+        Node::AlterStatsStmt(_) => (Alter, O::OBJECT_STATISTIC_EXT),
+        Node::CreateTableSpaceStmt(_) => (Create, O::OBJECT_TABLESPACE),
+        Node::AlterTableSpaceOptionsStmt(_) => (Alter, O::OBJECT_TABLESPACE),
+        Node::DropTableSpaceStmt(_) => (Drop, O::OBJECT_TABLESPACE),
+        Node::CreateTransformStmt(_) => (Create, O::OBJECT_TRANSFORM),
+        Node::AlterTSConfigurationStmt(_) => (Alter, O::OBJECT_TSCONFIGURATION),
+        Node::AlterTSDictionaryStmt(_) => (Alter, O::OBJECT_TSDICTIONARY),
+        Node::CreateUserMappingStmt(_) => (Create, O::OBJECT_USER_MAPPING),
+        Node::AlterUserMappingStmt(_) => (Alter, O::OBJECT_USER_MAPPING),
+        Node::DropUserMappingStmt(_) => (Drop, O::OBJECT_USER_MAPPING),
+        _ => return None,
+    })
+}

@@ -1,0 +1,46 @@
+//! The type that a name in DDL means, by the session's search path. PURE.
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult},
+    names,
+    system::PG_CATALOG,
+    types::{ColumnType, PgType, TYPES},
+};
+use pg::{
+    ObjectKind,
+    ddl::{RelationName, TypeName},
+};
+
+/// 42704 for an unknown type, 3F000 for an unknown schema, 22023 for wrong modifiers, 0A000 for the row type of a relation.
+pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
+    let (oid, type_mod) = match type_name {
+        TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),
+        TypeName::Named { name, modifiers, is_array } => {
+            if let Some(pg_type) = built_in(name, catalog).filter(|_| modifiers.is_empty() && !is_array) {
+                return Ok(pg_type.plain());
+            }
+            let modifiers = if modifiers.is_empty() { String::new() } else { format!("({})", modifiers.join(", ")) };
+            let text = format!("{name}{modifiers}{}", if *is_array { "[]" } else { "" });
+            // The name of an array type is that of its element behind an underscore.
+            let element = pg::quoted(name.name.trim_start_matches('_'));
+            let names = names::for_definition(&format!("{text} {element}"), catalog)?;
+            pg::io::named_among(&text, &names, &pg::Facts { schemas: catalog.schemas(), ..pg::Facts::default() })?
+        }
+    };
+    let is_type = |id| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
+    let pg_type = PgType::from_oid(oid).filter(|_| pg::oids::object_of(oid).is_none_or(is_type));
+    let pg_type = pg_type.ok_or_else(|| SqlError::unsupported("a column with the row type of a table or a view"))?;
+    Ok(ColumnType { pg_type, type_mod })
+}
+
+/// The type of an existing column, for a new column.
+pub fn of(column_type: ColumnType) -> TypeName {
+    TypeName::Resolved(column_type.pg_type.oid(), column_type.type_mod)
+}
+
+/// One of the frequent types, where no type of a user can hide it.
+fn built_in(name: &RelationName, catalog: &CatalogSnapshot) -> Option<PgType> {
+    let comes_first = name.schema.as_ref().map_or(catalog.searched().builtins_at == 0, |schema| schema == PG_CATALOG);
+    TYPES.iter().find(|row| comes_first && row.name == name.name).map(|row| row.pg_type)
+}
