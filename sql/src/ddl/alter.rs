@@ -70,7 +70,7 @@ impl Altering<'_> {
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
         use AlterAction as A;
-        let (Altering { gateway, alone, facts, only }, catalog) = (*self, Arc::clone(&pending.catalog));
+        let (&Altering { gateway, alone, facts, only }, catalog) = (self, Arc::clone(&pending.catalog));
         let (place, mut notices) = (Place { gateway, alone, facts }, Vec::new());
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {

@@ -9,6 +9,7 @@ use catalog::{
 };
 use pg::{
     ObjectKind,
+    authority::Authority,
     ddl::{RelationName, TypeName},
 };
 

@@ -1,7 +1,7 @@
 //! Who may say what is in an identity column. PURE.
 
 use catalog::{
-    ColumnDescriptor, Identity, TableDescriptor,
+    Identity, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
 use sqlparser::ast::{Expr, Query, SetExpr};
