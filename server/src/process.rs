@@ -181,6 +181,10 @@ impl Server {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
+        while let Err(error) = gateway.upgrade_definitions().await {
+            tracing::warn!(%error, "the stored definitions cannot be upgraded yet");
+            SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
+        }
         if self.settings.security.insecure {
             gateway.trust_until_password();
         } else if gateway.awaits_first_password() {

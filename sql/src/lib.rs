@@ -26,6 +26,7 @@ pub mod codec;
 pub mod copy;
 pub mod counters;
 pub mod ddl;
+mod descriptor_cache;
 pub mod dml;
 mod garbage;
 pub mod gateway;
@@ -42,6 +43,7 @@ pub mod session;
 pub mod statement;
 pub mod statistics;
 pub mod table_locks;
+mod upgrade;
 pub mod work;
 
 pub use catalog::{

@@ -2,42 +2,68 @@
 //!
 //! They are no part of the table's record. The snapshot that has the table says them, as the catalog has them then.
 
-use std::iter;
+use std::{collections::BTreeSet, iter};
 
-use pg::{Names, ObjectKind};
+use pg::{Names, ObjectKind, aliases};
 
 use crate::{
-    CatalogSnapshot,
+    CatalogSnapshot, Sequence, TableDescriptor,
+    descriptor::PUBLIC_SCHEMA,
     directory::{is_word_letter, words},
     error::SqlResult,
     object::Object,
+    system::oids,
 };
 
-/// Functions and operators of a database, each behind what it needs.
+/// What some bound expressions name, beside types.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Callable {
     database: u32,
-    /// The schema of the table, if its expressions call something.
-    schema: String,
+    /// The ids in the expressions' alias schemas.
+    named: BTreeSet<u32>,
+    /// Functions and operators, each behind what it needs. Those that their bodies may call are among them.
     objects: Vec<Object>,
+    sequences: Vec<Sequence>,
+    /// Oid, schema and name of the tables and views of `regclass` constants.
+    relations: Vec<(u32, String, String)>,
+    /// Some default of the table [needs a session](Self::needs_session).
+    has_session_default: bool,
 }
 
 impl Callable {
-    /// Those of the catalog that the texts name, and that those name in turn. A name that means something else does no harm.
+    /// What bound texts name.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
-        let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
-        texts.for_each(|text| found.text(text));
-        Callable { database: catalog.searched().database, schema: String::new(), objects: found.ordered }
+        let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
+        let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
+            Some(view) => Some((oids::view(*id), view.schema.clone(), view.name.clone())),
+            None => catalog.by_id(*id).map(|table| (oids::of(*id), table.schema.clone(), table.name.clone())),
+        };
+        Callable {
+            database: catalog.searched().database,
+            objects: with_callees(named.iter().filter_map(|id| catalog.object(*id)), catalog),
+            sequences: named.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
+            relations: named.iter().filter_map(relation).collect(),
+            named,
+            has_session_default: false,
+        }
     }
 
-    /// The same for a table in this schema.
-    pub fn within(self, schema: &str) -> Self {
-        if self.is_empty() { self } else { Callable { schema: schema.to_owned(), ..self } }
+    /// What the expressions of a table name.
+    pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
+        let mut callable = Callable::of(table.expressions(), catalog);
+        let computed = table.columns.iter().filter(|column| column.sequence.is_none());
+        callable.has_session_default =
+            computed.filter_map(|column| column.default.as_deref()).any(|text| callable.needs_session(text));
+        callable.relations.retain(|(oid, ..)| *oid != oids::of(table.id));
+        if callable.named.contains(&table.id) {
+            callable.relations.push((oids::of(table.id), table.schema.clone(), table.name.clone()));
+        }
+        callable
     }
 
-    /// The schema that is searched right after `public`.
-    pub fn schema(&self) -> &str {
-        &self.schema
+    /// The ids of the functions, operators and relations that the expressions name themselves.
+    pub fn named(&self) -> &BTreeSet<u32> {
+        &self.named
     }
 
     /// The functions and operators.
@@ -45,19 +71,36 @@ impl Callable {
         &self.objects
     }
 
-    /// The expression may call a function that a user has written.
-    pub fn has_users(&self, text: &str) -> bool {
-        let mut written =
-            self.objects.iter().filter(|object| object.kind == ObjectKind::Function && object.extension.is_none());
-        written.any(|function| may_call(text, function))
+    /// The sequences.
+    pub fn sequences(&self) -> &[Sequence] {
+        &self.sequences
     }
 
-    /// There are none.
+    /// One of the expressions calls a function that a user has written, or one that only a session can answer.
+    pub fn needs_session(&self, text: &str) -> bool {
+        let named = aliases::ids(text);
+        self.objects.iter().any(|own| own.extension.is_none() && named.contains(&own.id))
+            || pg::binding::needs_session(text)
+    }
+
+    /// Only the row engine can compute some default of the table.
+    pub fn has_session_default(&self) -> bool {
+        self.has_session_default
+    }
+
+    /// The expressions name nothing.
     pub fn is_empty(&self) -> bool {
-        self.objects.is_empty()
+        self.named.is_empty()
     }
 
-    /// What names mean to an expression: types, and these.
+    /// The search path of the functions' string bodies: that of their creation. An index must not depend on the session that writes it.
+    pub fn body_path(&self) -> Vec<String> {
+        let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
+        let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
+        schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
+    }
+
+    /// The types of the database, and these functions and operators.
     pub fn names(&self) -> SqlResult<Names> {
         let mut names = Names::with_types(self.database);
         for object in &self.objects {
@@ -66,10 +109,38 @@ impl Callable {
                 continue;
             }
             names.add_schema(&object.schema)?;
-            names.add_object(object.id, &object.statements, &object.path)?;
+            match names.add_object(object.id, &object.statements, object.statement_path()) {
+                Ok(()) => {}
+                Err(error) if self.named.contains(&object.id) => return Err(error.into()),
+                // Anybody may have made a function whose name a body happens to hold.
+                Err(_) => {}
+            }
+        }
+        let fallback = self.body_path();
+        for object in &self.objects {
+            names.set_body_path(object.id, &[&object.path[..], &fallback].concat())?;
         }
         Ok(names)
     }
+
+    /// Adds the relations that `names` lacks.
+    pub fn add_relations(&self, names: &mut Names) -> SqlResult<()> {
+        self.sequences.iter().try_for_each(|own| names.add_sequence(own.id, &own.schema, &own.name))?;
+        Ok(self.relations.iter().try_for_each(|(oid, schema, name)| names.add_name(*oid, schema, name))?)
+    }
+}
+
+/// The functions and operators among `objects`, and those that their bodies may call. Each is behind those that it is made of.
+pub(super) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
+    let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
+    objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
+    // A string body is read when it runs, so its callees may come later.
+    let mut next = 0;
+    while let Some(caller) = found.ordered.get(next).cloned() {
+        caller.statements.iter().for_each(|text| found.text(text));
+        next += 1;
+    }
+    found.ordered
 }
 
 struct Finding<'a> {
@@ -93,7 +164,6 @@ impl Finding<'_> {
         let catalog = self.catalog;
         let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
         needed.filter(|needed| is_called(needed)).for_each(|needed| self.object(needed));
-        object.statements.iter().for_each(|text| self.text(text));
         self.ordered.push(object.clone());
     }
 }
@@ -129,7 +199,7 @@ mod tests {
     use crate::ObjectDescriptor;
 
     #[test]
-    fn what_is_called_comes_behind_what_it_calls() {
+    fn expressions_name_functions_by_id_and_bodies_by_name() {
         let function = |id: u32, name: &str, body: &str| {
             let object = ObjectDescriptor {
                 id,
@@ -144,6 +214,7 @@ mod tests {
                 others: Vec::new(),
                 rule_of: None,
                 extension: None,
+                is_bound: true,
             };
             Arc::new(object)
         };
@@ -153,8 +224,8 @@ mod tests {
         }
         let called =
             |text: &str| Callable::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>();
-        assert_eq!(called("a > F(b)"), [2, 1]);
-        assert_eq!(called("fg(1)"), [3]);
-        assert!(called("ff(g1, 'x')").is_empty());
+        assert_eq!(called("a > pg_object_1.f(b)"), [1, 2]);
+        assert_eq!(called("pg_object_3.fg(1)"), [3]);
+        assert!(called("f(g, 'x')").is_empty());
     }
 }

@@ -61,12 +61,6 @@ pub enum Identity {
 }
 
 impl ColumnDescriptor {
-    /// The default, if it calls `nextval` within an expression or for a type that is no integer. Only the row engine computes it.
-    pub fn drawing_default(&self) -> Option<&str> {
-        let calls = |text: &&str| text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"nextval("));
-        self.default.as_deref().filter(|_| self.sequence.is_none()).filter(calls)
-    }
-
     /// A column that may be NULL, without a default.
     pub fn new(id: u32, name: impl Into<String>, column_type: ColumnType) -> Self {
         ColumnDescriptor {

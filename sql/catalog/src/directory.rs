@@ -49,7 +49,8 @@ impl Heading {
     /// A table is also found by the names of its indexes and foreign keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
-        names.map(|name| Self::name(name)).chain(table.member_ids().map(Heading::Member))
+        let named = table.family.callable.named().iter().map(|id| Heading::MadeOf(*id));
+        names.map(|name| Self::name(name)).chain(table.member_ids().map(Heading::Member)).chain(named)
     }
 
     pub(super) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {

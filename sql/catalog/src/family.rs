@@ -40,6 +40,8 @@ pub struct Family {
     pub annotations: Annotations,
     /// What its expressions may call. The snapshot that has the table says it, the table's record does not.
     pub callable: Callable,
+    /// An earlier build has stored its expressions, and they are not [bound](pg::binding) yet.
+    pub is_unbound: bool,
 }
 
 /// What becomes of a temporary table when a transaction commits. Records have the numbers.
@@ -114,6 +116,8 @@ pub(super) struct FamilyRecord {
     on_commit: i32,
     #[prost(btree_map = "uint64, string", tag = "9")]
     annotations: Annotations,
+    #[prost(bool, tag = "10")]
+    is_bound: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,6 +141,7 @@ impl From<&Family> for FamilyRecord {
             on_commit,
             annotations,
             callable: _,
+            is_unbound,
         } = family.clone();
         let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
         FamilyRecord {
@@ -148,6 +153,7 @@ impl From<&Family> for FamilyRecord {
             materialized,
             keys_disabled,
             on_commit: on_commit.into(),
+            is_bound: !is_unbound,
             annotations,
         }
     }
@@ -180,6 +186,7 @@ impl From<FamilyRecord> for Family {
             on_commit,
             annotations,
             callable,
+            is_unbound: !record.is_bound,
         }
     }
 }

@@ -61,7 +61,7 @@ pub fn learn(catalog: &CatalogSnapshot) {
     }
     // What the functions of domains call in turn.
     let functions = made.values().filter(|object| object.kind == ObjectKind::Function);
-    for called in catalog.callable(functions.flat_map(|object| &object.statements).map(String::as_str)).objects() {
+    for called in crate::callable::with_callees(functions, catalog) {
         make(called.id, catalog, &mut names, &mut made);
     }
     pg::types::learn(catalog.searched().database, &names);
@@ -103,7 +103,9 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut Names, made: &mut BTreeM
         .chain(operators.map(|operator| &operator.id))
         .for_each(|needed| make(*needed, catalog, names, made));
     let add = if object.tables.is_empty() { Names::add_object } else { Names::add_bare_domain };
-    if let Err(error) = add(names, id, &object.statements, &object.path) {
+    let added =
+        names.add_schema(&object.schema).and_then(|()| add(names, id, &object.statements, object.statement_path()));
+    if let Err(error) = added.and_then(|()| names.set_body_path(id, &object.path)) {
         tracing::error!(name = %object.name, error = %error.message(), "a type cannot be made of what was kept of it");
     }
 }

@@ -26,6 +26,7 @@
 pub mod access;
 pub mod acl;
 pub mod annotation;
+mod binding;
 pub mod callable;
 pub mod changes;
 pub mod database;

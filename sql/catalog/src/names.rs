@@ -14,7 +14,7 @@ use pg::{
 };
 
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor, dependency,
     descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
     directory::words,
     error::SqlResult,
@@ -49,7 +49,7 @@ fn computes_sequence(text: &str) -> bool {
     let arguments = ["nextval", "currval", "setval"].iter().flat_map(|name| text.split(name).skip(1));
     arguments.filter_map(|rest| rest.trim_start().strip_prefix('(')).any(|argument| {
         let behind = argument.trim_start().strip_prefix('\'').and_then(|rest| rest.split_once('\''));
-        behind.is_none_or(|(_, behind)| !behind.trim_start().starts_with([')', ',', ':']))
+        behind.is_none_or(|(_, behind)| !behind.trim_start().starts_with([')', ',', ':', '/']))
     })
 }
 
@@ -167,6 +167,30 @@ pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<
     wanted.names()
 }
 
+/// A table or a sequence, with the objects that are made of it and the tables whose expressions name it.
+pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted::defining("", snapshot);
+    wanted.named_by_alias(id);
+    snapshot.users_of(id).for_each(|user| wanted.object(user));
+    dependency::tables_using(snapshot, id).for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+/// What the names in a new expression of a table or a domain mean.
+pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted { runs: false, ..Wanted::new(text, snapshot) };
+    snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
+    wanted.by_id(owner);
+    wanted.follow();
+    wanted.names()
+}
+
+/// These ids, and those of the objects that are made of them, directly or not.
+pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot) -> BTreeSet<u32> {
+    closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
+}
+
 /// What the names of a statement mean that [stands alone](pg::Parsed::stands_alone).
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     // The words of a comment name nothing.
@@ -182,19 +206,10 @@ pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResu
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
-    let changed = Vec::from_iter(named.map(|object| object.id));
-    // The descriptor of an operator's user has the function behind the operator.
-    let operators = changed.iter().filter_map(|id| snapshot.object(*id)).filter(|own| own.kind == ObjectKind::Operator);
-    let changed = [Vec::from_iter(operators.flat_map(|own| own.objects.clone())), changed].concat();
-    let changed = closure(changed, |id| snapshot.users_of(id).map(|user| user.id));
+    let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
-    let depends = |table: &&Table| {
-        let types = table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid()));
-        let called = table.family.callable.objects().iter().map(|object| object.id);
-        types.chain(called).chain([table.id]).any(|id| changed.contains(&id))
-    };
-    snapshot.tables().filter(depends).for_each(|table| wanted.table(table));
+    changed.iter().flat_map(|id| dependency::tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
     wanted.follow();
     wanted.names()
 }
@@ -295,6 +310,14 @@ impl<'a> Wanted<'a> {
             .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
     }
 
+    /// The table, sequence or object with this id.
+    fn named_by_alias(&mut self, id: u32) {
+        let snapshot = self.snapshot;
+        self.by_id(id);
+        self.sequences.extend(snapshot.sequence(id).map(|sequence| sequence.id));
+        snapshot.by_id(id).into_iter().for_each(|table| self.table(table));
+    }
+
     fn by_id(&mut self, id: u32) {
         if let Some(object) = self.snapshot.object(id) {
             self.object(object);
@@ -329,6 +352,7 @@ impl<'a> Wanted<'a> {
     fn text(&mut self, text: &str) {
         let (words, snapshot) = (words(text), self.snapshot);
         let is_named = |name: &str| has_name(text, &words, name);
+        pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
         self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
         self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
         // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
@@ -469,12 +493,14 @@ impl Making<'_> {
         }
         // What its expressions call, and cast to.
         let texts: Vec<&str> = table.expressions().collect();
+        let named = table.family.callable.named();
         let called = self.wanted.objects.values().filter(|object| {
             let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
-            (is_type || matches!(object.kind, ObjectKind::Function | ObjectKind::Operator))
-                && texts.iter().any(|text| text.contains(&object.name))
+            named.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
         called.into_iter().try_for_each(|function| self.object(function))?;
+        let wanted = self.wanted;
+        named.iter().filter_map(|id| wanted.tables.get(id)).try_for_each(|other| self.table(other))?;
         let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
         let parents: Vec<&Table> = parents.copied().collect();
         parents.iter().try_for_each(|parent| self.table(parent))?;
@@ -515,13 +541,14 @@ impl Making<'_> {
         if object.is_gone() {
             return Ok(self.names.drop_public()?);
         }
-        for temporary in object.path.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
+        for temporary in object.path.iter().chain([&object.schema]).filter(|schema| schema.starts_with(TEMPORARY)) {
             self.names.add_schema(temporary)?;
         }
         let parts = closure([object.id], |id| {
             self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
         });
-        Ok(self.names.add_object_of(object.id, &object.statements, &object.path, &parts)?)
+        self.names.add_object_of(object.id, &object.statements, object.statement_path(), &parts)?;
+        Ok(self.names.set_body_path(object.id, &object.path)?)
     }
 }
 

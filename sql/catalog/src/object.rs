@@ -29,8 +29,10 @@ pub struct ObjectDescriptor {
     pub version: u64,
     /// What makes it, in this order: CREATE, and what was said of it since.
     pub statements: Vec<String>,
-    /// The schemas of the search path when it was made.
+    /// The schemas of the search path when it was made. Bound statements do not depend on them.
     pub path: Vec<String>,
+    /// The statements are [bound](pg::binding).
+    pub is_bound: bool,
     /// Ids of the tables that it is made of.
     pub tables: Vec<u32>,
     /// Ids of the objects that it is made of.
@@ -60,6 +62,7 @@ impl ObjectDescriptor {
             others,
             rule_of,
             extension: None,
+            is_bound: false,
         }
     }
     /// The descriptor that says that the schema `public` [is gone](Self::is_gone).
@@ -75,7 +78,10 @@ impl ObjectDescriptor {
     }
     /// The next version, which other statements make.
     pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
-        let pg::Object { schema, name, others, tables, objects, .. } = now;
+        let pg::Object { schema, name, others, tables, mut objects, .. } = now;
+        // The analyser's catalog does not record operators.
+        let named = pg::aliases::ids(&statements.join("\n"));
+        objects.extend(Vec::from_iter(self.objects.iter().filter(|id| named.contains(id) && !objects.contains(id))));
         let version = self.version + 1;
         Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
     }
@@ -129,6 +135,8 @@ struct ObjectRecord {
     rule_of: Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     extension: Option<u32>,
+    #[prost(bool, tag = "13")]
+    is_bound: bool,
 }
 
 /// Their places are what records have.
@@ -164,6 +172,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         others: object.others,
         rule_of: object.rule_of,
         extension: object.extension,
+        is_bound: object.is_bound,
     })
 }
 
@@ -184,6 +193,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
         others: record.others,
         rule_of: record.rule_of,
         extension: record.extension,
+        is_bound: record.is_bound,
     }))
 }
 
@@ -207,6 +217,7 @@ mod tests {
                 others: vec!["w".into()],
                 rule_of: Some(7),
                 extension: Some(6),
+                is_bound: true,
             };
             assert_eq!(*decode(&encode(&object)).unwrap(), object);
         }

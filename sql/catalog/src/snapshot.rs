@@ -254,13 +254,20 @@ impl CatalogSnapshot {
     /// Adds or replaces a table.
     pub fn put(&mut self, mut table: Table) {
         self.remove(table.id);
-        let callable = self.callable(table.expressions()).within(&table.schema);
+        let callable = Callable::of_table(&table, self);
         if callable != table.family.callable {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
         self.file(table.id, Heading::of_table(&table));
-        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), table);
+        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
+        self.refresh_tables_naming(table.id);
+    }
+    /// Tables learn the new descriptor of something that their expressions name.
+    fn refresh_tables_naming(&mut self, id: u32) {
+        let naming = self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.by_id(id));
+        let stale = naming.filter(|table| table.family.callable != Callable::of_table(table, self));
+        Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
     }
     /// Who may log in.
     pub fn roles(&self) -> &Arc<Roles> {
@@ -337,7 +344,8 @@ impl CatalogSnapshot {
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
         self.file(sequence.id, [Heading::name(&sequence.name)]);
-        self.sequences.insert(sequence.id, sequence);
+        self.sequences.insert(sequence.id, Arc::clone(&sequence));
+        self.refresh_tables_naming(sequence.id);
     }
     /// Takes a sequence out.
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
@@ -374,19 +382,20 @@ impl CatalogSnapshot {
     /// A table with one more expression, which may call what the catalog has.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
-        saying.family.callable = self.callable(table.expressions().chain([expression])).within(&table.schema);
+        saying.family.callable = self.callable(table.expressions().chain([expression]));
         saying
     }
     /// Tables learn that something which expressions call has changed.
     fn call_anew(&mut self, changed: &Object) {
+        self.refresh_tables_naming(changed.id);
         if !is_called(changed) {
             return;
         }
         let speaking = |table: &&Table| {
             let called = table.family.callable.objects();
-            let bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
+            let mut bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
             called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
-                || table.expressions().chain(bodies).any(|text| may_call(text, changed))
+                || bodies.any(|text| may_call(text, changed))
         };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
@@ -454,16 +463,15 @@ impl CatalogSnapshot {
     pub fn has_domain(&self, oid: u32) -> bool {
         self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
     }
-    /// Only the row engine can write the table's rows: it has triggers, generated columns, domains, or defaults that call users' functions.
+    /// Only the row engine can write the table's rows: it has triggers, generated columns, domains, or defaults that need a session.
     pub fn computes_rows(&self, table: u32) -> bool {
         let Some(table) = self.by_id(table) else { return false };
         self.has_triggers(table.id)
-            || table.columns.iter().any(|column| {
-                column.generated.is_some()
-                    || column.drawing_default().is_some()
-                    || self.has_domain(column.column_type.pg_type.oid())
-                    || column.default.as_ref().is_some_and(|default| table.family.callable.has_users(default))
-            })
+            || table.family.callable.has_session_default()
+            || table
+                .columns
+                .iter()
+                .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
     /// The same for changes of its rows, with what foreign keys make of them.
     pub fn computes_changes(&self, table: u32) -> bool {

@@ -10,7 +10,8 @@ use rupg_sql::Lexer;
 use rupg_types::Value;
 
 use crate::{
-    Address, Facts, Names, ObjectKind,
+    Address, Facts, Names,
+    compat::only,
     display::{Display, tidied},
     here::Here,
     oids::{self, INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
@@ -362,12 +363,10 @@ impl Names {
     /// True for a view whose query the `rupg` crates would show with wrong types or operators.
     fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
-        if !display.is_needed() {
-            return Ok(false);
-        }
         let Some(query) = view_query(&Here::naming(facts, self), view)? else { return Ok(false) };
         let mut prepared = query.clone();
         display.query(&mut prepared);
+        only::mark(&mut prepared, &Here::naming(facts, self))?;
         Ok(prepared != query)
     }
 
@@ -380,23 +379,31 @@ impl Names {
         let mut display = Display::new(now, &facts.schemas);
         display.query(&mut query);
         let now = display.finish()?;
+        let only = only::mark(&mut query, &Here::naming(facts, &now))?;
         // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());
         }
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
         let text = rupg_func::view_statement(&query, &view.name, &columns, &Here::naming(facts, &now))?;
-        let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| tidied(query));
+        let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| only.write(tidied(query)));
         query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
     }
 
-    /// A query with the schemas of the aggregates that the search path lacks. The `rupg` crates write them without.
+    /// A query with the schemas of the aggregates that the search path lacks. rupg writes them without.
     fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
         let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
-        let objects = Vec::from_iter(aggregates.filter_map(|function| self.object(object_of(function.oid)?)));
-        let hidden = objects.iter().filter(|object| !schemas.contains(&object.schema));
-        let hidden = Vec::from_iter(hidden.map(|object| (object.kind, &*object.schema, &*object.name)));
-        if hidden.is_empty() { Ok(query.to_owned()) } else { with_schemas(query, &hidden) }
+        let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
+        let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));
+        let (mut lexer, mut out, mut copied) = (Lexer::new(query), String::new(), 0);
+        while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+            let is_call = query[token.end..].starts_with('(') && !query[..token.start].ends_with('.');
+            if let Some(own) = hidden.iter().find(|own| is_call && quoted(&own.name) == query[token.start..token.end]) {
+                out.extend([&query[copied..token.start], &quoted(&own.schema), "."]);
+                copied = token.start;
+            }
+        }
+        Ok(out + &query[copied..])
     }
 
     /// The same names after ALTER TABLE.
@@ -426,41 +433,6 @@ impl Names {
         names.call(oid, schema, name);
         Ok(names)
     }
-}
-
-/// A statement with the schemas of the relations, functions and types that it names. `parts` has their kinds, schemas and names.
-///
-/// The `rupg` crates do not show statements that write rows. So a rule is shown as it was said, and must need no search path.
-pub fn with_schemas(text: &str, parts: &[(ObjectKind, &str, &str)]) -> Result<String> {
-    let (mut lexer, mut before) = (Lexer::new(text), String::new());
-    // For each open parenthesis: a comma there separates relations.
-    let (mut out, mut copied, mut lists) = (String::new(), 0, vec![false]);
-    while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
-        let (word, rest) = (&text[token.start..token.end], text[token.end..].trim_start());
-        let lower = word.to_ascii_lowercase();
-        let is_placed = |kind: ObjectKind| match (kind, before.as_str()) {
-            (ObjectKind::Function, before) => before != "." && rest.starts_with('('),
-            (ObjectKind::Type, before) => before == "::" || (before == "as" && rest.starts_with(')')),
-            (_, "," | "(") => lists.last() == Some(&true),
-            (_, before) => ["to", "into", "update", "from", "join", "using", "only"].contains(&before),
-        };
-        let is_it = |(kind, _, name): &&(ObjectKind, &str, &str)| {
-            (lower == *name || word == format!("\"{name}\"")) && is_placed(*kind)
-        };
-        if let Some((_, schema, _)) = parts.iter().find(is_it).filter(|_| !rest.starts_with('.')) {
-            out.extend([&text[copied..token.start], &quoted(schema), "."]);
-            copied = token.start;
-        }
-        match (lower.as_str(), lists.last_mut()) {
-            ("(", _) => lists.push(matches!(before.as_str(), "from" | "join")),
-            (")", _) => drop(lists.pop()),
-            ("from" | "using", Some(list)) => *list = true,
-            ("select" | "where" | "by" | "returning" | ";", Some(list)) => *list = false,
-            _ => {}
-        }
-        before = lower;
-    }
-    Ok(out + &text[copied..])
 }
 
 /// A statement about a function without its body, if the body is a string. Such a body is not read before the function runs.

@@ -1,6 +1,5 @@
 //! Addresses and dependencies of the objects that users have made: the rows of `pg_depend` (manual, 53.18).
 
-use rupg_analyze::{ExprKind, Func, FuncForm, Params};
 use rupg_catalog::{Catalog, ObjRef, RelKind};
 pub use rupg_catalog::{
     DepKind as DependencyKind, PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE,
@@ -13,9 +12,8 @@ use rupg_types::{Value, oid};
 use crate::{
     Facts, Names, Parsed, TableName,
     access::Class,
-    here::Here,
     oids::{self, PUBLIC, VIEWS, object_of},
-    parsed::{not_yet, parse, qualified},
+    parsed::not_yet,
 };
 
 /// `pg_class.oid` of `pg_policy`.
@@ -127,15 +125,9 @@ impl Names {
         addresses(self.catalog(), |own| own == id)
     }
 
-    /// The operators over this function that a text has as tokens.
-    pub fn operators_in(&self, text: &str, function: u32) -> Vec<Address> {
-        let mut lexer = rupg_sql::Lexer::new(text);
-        let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));
-        let said = Vec::from_iter(tokens.map(|token| text[token.start..token.end].replace("!=", "<>")));
-        let own = self.catalog().operators().filter(|row| row.code == function);
-        own.filter(|row| said.contains(&row.name.replace("!=", "<>")))
-            .map(|row| Address::new(PG_OPERATOR, row.oid))
-            .collect()
+    /// The oid of the function behind an operator.
+    pub fn operator_function(&self, operator: u32) -> Option<u32> {
+        self.catalog().operator(operator).map(|row| row.code)
     }
 
     /// What the object with this id and its parts depend on. A table's column has its place among the visible columns, from 1.
@@ -148,35 +140,6 @@ impl Names {
             kind: row.kind,
         };
         rows.map(dependency).collect()
-    }
-
-    /// The functions, operators, types and relations that an expression over a table's rows names. Built-in ones are among them.
-    pub fn references(&self, (schema, table): (&str, &str), expression: &str) -> Result<Vec<Address>> {
-        let parsed = parse(&format!("SELECT ({expression}) FROM ONLY {}", qualified(schema, table)))?.pop();
-        let parsed = parsed.ok_or_else(|| Error::internal("an expression is empty"))?;
-        let query = Names::searching(self.schemas(), schema, |schemas| {
-            let facts = Facts { schemas, ..Facts::default() };
-            rupg_analyze::analyze(&parsed.node, &Here::naming(&facts, self), &Params::default())
-        })?;
-        let mut found = Vec::new();
-        for target in &query.targets {
-            target.expr.find(0, &mut |expr, _| {
-                found.push(match (&expr.kind, expr.ty) {
-                    (ExprKind::Const(Value::Oid(named)), oid::REGCLASS) => Address::relation(*named),
-                    (ExprKind::Const(Value::Oid(named)), oid::REGTYPE) => Address::new(PG_TYPE, *named),
-                    (ExprKind::Func(Func { form: FuncForm::Operator(operator), .. }), _) => {
-                        Address::new(PG_OPERATOR, *operator)
-                    }
-                    (ExprKind::Func(Func { oid, .. }) | ExprKind::ScalarArrayOp { func: oid, .. }, _) => {
-                        Address::new(PG_PROC, *oid)
-                    }
-                    (ExprKind::Var(_), _) => return None,
-                    _ => Address::new(PG_TYPE, expr.ty),
-                });
-                None::<()>
-            });
-        }
-        Ok(found)
     }
 
     /// The objects that a DROP names, and the notices of IF EXISTS. Errors are PostgreSQL's.

@@ -103,7 +103,10 @@ impl Names {
         let ((schema, name), here) = (name_of(&base.names), Here::naming(facts, self));
         let within = |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&here, schema)?, &name);
         let base = schema.as_ref().map_or_else(|| facts.schemas.iter().find_map(within), within)?;
-        let default = self.shown_expression(base.domain.as_ref()?.default.as_ref()?, 0, &[]).ok()?.plain;
+        let stored = base.domain.as_ref()?.default.as_ref()?;
+        let default = self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|shown| shown.plain);
+        crate::types::use_names(self);
+        let default = default?;
         let Node::CreateDomainStmt(other) =
             parse(&format!("CREATE DOMAIN d AS t DEFAULT ({default})")).ok()?.pop()?.node
         else {
@@ -112,6 +115,12 @@ impl Names {
         let mut create = create.clone();
         create.constraints.extend(other.constraints);
         Some(Node::CreateDomainStmt(create))
+    }
+
+    /// The oid and the modifier of the base type of domain `id`; `None` for another object.
+    pub fn domain_base(&self, id: u32) -> Option<(u32, i32)> {
+        let mut own = self.catalog().types().filter(|row| oids::object_of(row.oid) == Some(id));
+        own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
     }
 
     /// What follows the name in the CREATE DOMAIN of object `id` after a change. 42809 for another type; 42704 and 42710 for constraints.

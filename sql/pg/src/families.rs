@@ -70,6 +70,11 @@ impl Names {
         for parsed in parse(&text)? {
             self.run(&parsed, facts)?;
         }
+        self.partition_bound(id)
+    }
+
+    /// The bound of a partition as it is kept: constants in ISO and UTC.
+    pub fn partition_bound(&self, id: u32) -> Result<String> {
         let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
         let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
         let here = Facts::default();
@@ -79,10 +84,10 @@ impl Names {
     /// The wanted partitions among these tables, by id, with the condition that their rows meet.
     pub fn partition_constraints(&self, is_wanted: impl Fn(u32) -> bool) -> Result<Vec<(u32, String)>> {
         let partitions = self.catalog().relations().filter(|relation| relation.partition_of.is_some());
-        let mut found = Vec::new();
+        let (mut found, names) = (Vec::new(), self.deparsing_aliases(None)?);
         for relation in partitions {
             let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
-            let text = self.shown(Shown::PartitionConstraint, relation.oid, (&[], false))?;
+            let text = names.shown(Shown::PartitionConstraint, relation.oid, (&[], false))?;
             // The only partition that there is, if it has all rows.
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
         }

@@ -86,7 +86,21 @@ fn refused<T>(what: &str) -> Result<T> {
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} in this place is not supported yet")))
 }
 
-impl Host for NoHost {
+impl ExpressionHost for NoHost {}
+
+/// The part of [`Host`] that an expression of a table may have outside of a statement. Every other request is 0A000.
+pub trait ExpressionHost: Send + Sync {
+    /// As [`Host::next_value`].
+    fn draw(&self, _schema: &str, _sequence: &str) -> Result<i64> {
+        refused("a sequence")
+    }
+    /// `current_setting`; `None` for a setting that does not exist.
+    fn setting(&self, _name: &str) -> Result<Option<String>> {
+        refused("the function current_setting")
+    }
+}
+
+impl<T: ExpressionHost> Host for T {
     fn authority(&self) -> Option<Arc<dyn Authority>> {
         None
     }
@@ -99,8 +113,8 @@ impl Host for NoHost {
     fn leave_function(&self) -> Result<()> {
         Ok(())
     }
-    fn next_value(&self, _: &str, _: &str) -> Result<i64> {
-        refused("a sequence")
+    fn next_value(&self, schema: &str, sequence: &str) -> Result<i64> {
+        self.draw(schema, sequence)
     }
     fn current_value(&self, _: Option<(&str, &str)>) -> Result<i64> {
         refused("a sequence")
@@ -127,8 +141,13 @@ impl Host for NoHost {
     fn utility(&self, _: &str) -> Result<Done> {
         refused("a function that runs statements")
     }
-    fn call(&self, name: &str, _: &[u32], _: &[Value], _: u32) -> Result<Value> {
-        refused(&format!("the function {name}"))
+    fn call(&self, name: &str, _: &[u32], arguments: &[Value], _: u32) -> Result<Value> {
+        let ("current_setting", [Value::Text(setting), rest @ ..]) = (name, arguments) else {
+            return refused(&format!("the function {name}"));
+        };
+        let value = self.setting(setting)?.map(Value::Text).or((rest == [Value::Bool(true)]).then_some(Value::Null));
+        let message = || format!("unrecognized configuration parameter \"{setting}\"");
+        value.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, message()))
     }
     fn begin_block(&self) -> Result<()> {
         Ok(())

@@ -13,7 +13,7 @@
 //!
 //! ```text
 //!   run  locks  settle  triggers  computation  probes  sieve  statements over rows
-//!   restate  dependencies                                   objects among each other
+//!   binding  restate  dependencies                          objects among each other
 //!   io  builtin  tables  definitions  display               values and objects outside of statements
 //!   calls                                                   functions of users
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
@@ -34,8 +34,10 @@
 //! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
 
 pub mod access;
+pub mod aliases;
 mod analysis;
 pub mod authority;
+pub mod binding;
 mod builtin;
 pub mod call_scope;
 mod calls;

@@ -14,8 +14,8 @@ use rupg_pgcatalog::builtin::SessionType;
 use rupg_types::oid;
 
 use crate::{
-    languages,
-    oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, oid_of},
+    aliases, languages,
+    oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, object_of, oid_of},
     session_types,
 };
 
@@ -102,24 +102,40 @@ impl Names {
     }
     /// All schemas, `public` first.
     pub fn schemas(&self) -> Vec<String> {
-        let made = self.catalog.schemas().map(|schema| schema.name.clone());
+        let made = self.catalog.schemas().filter(|schema| aliases::object_of(schema.oid).is_none());
+        let made = made.map(|schema| schema.name.clone());
         std::iter::once("public".to_owned()).chain(made).collect()
     }
 
-    /// Analyses an expression of a table in the schema `own`. Such an expression is kept without a search path.
-    ///
-    /// The path begins with `public` and `own`. It grows by one of `schemas` at a time, until `analyse` succeeds.
-    /// So an overload in a stranger's schema cannot take the place of a function that was found before.
-    pub fn searching<T>(
-        mut schemas: Vec<String>,
-        own: &str,
-        mut analyse: impl FnMut(Vec<String>) -> Result<T>,
-    ) -> Result<T> {
-        let is_far = |schema: &String| schema != "public" && schema != own;
-        schemas.sort_by_key(is_far);
-        let near = schemas.partition_point(|schema| !is_far(schema));
-        let found = (near..schemas.len()).find_map(|length| analyse(schemas[..length].to_vec()).ok());
-        found.map_or_else(|| analyse(schemas), Ok)
+    /// Adds the [alias schemas](aliases) of a bound text.
+    pub fn add_aliases(&mut self, text: &str) -> Result<()> {
+        for id in aliases::ids(text) {
+            if self.catalog.schema(aliases::namespace(id)).is_none() {
+                let (others, catalog) = (self.catalog.next_oid(), self.catalog_mut());
+                catalog.set_next_oid(aliases::namespace(id));
+                catalog.create_schema(&aliases::schema(id), OWNER)?;
+                catalog.set_next_oid(others);
+                self.types.take();
+            }
+        }
+        Ok(())
+    }
+
+    /// Names with which the deparser writes the alias schemas that these have. The object `except` stays in its real schema.
+    pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<Names> {
+        let mut names = self.clone();
+        let alias = |oid: u32| {
+            let id = object_of(oid).filter(|id| Some(*id) != except)?;
+            Some((oid, self.catalog.schema(aliases::namespace(id))?.oid))
+        };
+        for (oid, namespace) in self.catalog.functions().filter_map(|function| alias(function.oid)) {
+            names.catalog_mut().alter_function(oid, |function| function.namespace = namespace)?;
+        }
+        for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
+            names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
+        }
+        names.forget_types();
+        Ok(names)
     }
 
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {

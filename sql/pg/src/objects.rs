@@ -323,7 +323,7 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 }
 
 impl Names {
-    /// Makes an object again from its statements, which were said with these schemas in the search path.
+    /// Makes an object again from its statements, which are [bound](crate::binding). Only the scripts of extensions need a `path`.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
         // The schemas that the object has left may be gone. They are there for as long as its statements run.
@@ -348,6 +348,7 @@ impl Names {
         path: &[String],
         parts: &BTreeSet<u32>,
     ) -> Result<()> {
+        statements.iter().try_for_each(|text| self.add_aliases(text))?;
         let before = Arc::clone(self.catalog());
         let is_unrelated = |oid: u32| object_of(oid).is_some_and(|id| !parts.contains(&id));
         self.hide_until_changed(|known| match known {
@@ -372,8 +373,9 @@ impl Names {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for parsed in statements {
+            self.add_aliases(parsed.text())?;
             let before = Arc::clone(self.catalog());
-            self.run(&parsed, &facts)?;
+            self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
         // See `privileges`.
@@ -383,6 +385,25 @@ impl Names {
         }
         self.catalog_mut().set_next_oid(others);
         Ok(())
+    }
+
+    /// Says where the string body of function `id` finds its names when no session calls it. Other objects have no such path.
+    pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
+        let catalog = self.catalog();
+        let Some(oid) =
+            catalog.function(oids::of_object(id).start).filter(|own| !own.src.is_empty()).map(|own| own.oid)
+        else {
+            return Ok(());
+        };
+        let mut path = Vec::from_iter(schemas.iter().filter_map(|name| match name.as_str() {
+            "public" => Some(oids::PUBLIC),
+            "pg_catalog" => Some(oids::PG_CATALOG),
+            name => catalog.schema_by_name(name).map(|schema| schema.oid),
+        }));
+        if !path.contains(&oids::PG_CATALOG) {
+            path.insert(0, oids::PG_CATALOG);
+        }
+        self.catalog_mut().alter_function(oid, |own| own.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
     }
 
     /// Makes a domain again without its DEFAULT, which may name a sequence that these names lack.
@@ -413,7 +434,14 @@ impl Names {
                 _ => {}
             }
         }
-        Ok(defined)
+        let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
+        let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
+        match schemas.find(|schema| crate::aliases::object_of(schema.oid).is_some()) {
+            Some(alias) => {
+                Err(Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{}\" does not exist", alias.name)))
+            }
+            None => Ok(defined),
+        }
     }
 
     /// PostgreSQL's error for a CREATE TABLE, with its position in bytes. The names stay as they are.

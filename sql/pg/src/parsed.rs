@@ -94,8 +94,29 @@ impl Parsed {
         match &self.node {
             // A view with more columns changes what `*` means in other views.
             Node::ViewStmt(view) => !view.replace,
+            Node::AlterEnumStmt(alter) => alter.oldVal.is_none(),
             Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
             _ => true,
+        }
+    }
+
+    /// RENAME of an object or of a part of it, and SET SCHEMA.
+    pub fn renames(&self) -> bool {
+        match &self.node {
+            Node::AlterEnumStmt(alter) => alter.oldVal.is_some(),
+            other => matches!(other, Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_)),
+        }
+    }
+
+    /// CREATE OR REPLACE.
+    pub fn replaces(&self) -> bool {
+        match &self.node {
+            Node::ViewStmt(create) => create.replace,
+            Node::RuleStmt(create) => create.replace,
+            Node::CreateTrigStmt(create) => create.replace,
+            Node::CreateFunctionStmt(create) => create.replace,
+            Node::DefineStmt(create) => create.replace,
+            _ => false,
         }
     }
 

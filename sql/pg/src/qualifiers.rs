@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use rupg_common::Result;
 use rupg_sql::{Lexer, token};
 
-use crate::parsed::{qualified, quoted};
+use crate::parsed::quoted;
 
 /// A token with its place in the text.
 struct Word {
@@ -62,33 +62,16 @@ pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> 
     Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
 }
 
-/// Changes the strings that name an object: `nextval('s')`, `'t'::regclass`. `change` gets the content of each.
-pub fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
+/// Changes the strings that name an object: those with a [marker](crate::aliases), or with a cast to `regtype` and its kin.
+fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;
     let names_object = |place: usize| {
-        let is_drawn = ["nextval", "currval", "setval"].contains(&at(&words, place.wrapping_sub(2)));
+        let gap = &text[words[place].end..words.get(place + 1).map_or(text.len(), |next| next.start)];
         let is_cast = at(&words, place + 1) == "::" && at(&words, place + 2).starts_with("reg");
-        words[place].is_string && (is_drawn || is_cast)
+        words[place].is_string && (is_cast || !crate::aliases::ids(gap).is_empty())
     };
     let new = |place: usize| names_object(place).then(|| change(&words[place].text)).flatten();
     Ok(replaced(text, &words, |place| new(place).map(|name| format!("'{}'", name.replace('\'', "''")))))
-}
-
-/// An expression that calls a function, or casts to a type, by its new schema and name. `old` and `new` are both.
-pub fn with_moved(text: &str, is_function: bool, old: (&str, &str), new: (&str, &str)) -> Result<String> {
-    let words = words(text)?;
-    let word = |place: usize, back: usize| at(&words, place.wrapping_sub(back));
-    let is_qualified = |place: usize| word(place, 1) == ".";
-    let is_it = |place: usize| {
-        let before = word(place, if is_qualified(place) { 3 } else { 1 });
-        let is_placed = if is_function { at(&words, place + 1) == "(" } else { matches!(before, "::" | "as") };
-        word(place, 0) == old.1 && is_placed && (!is_qualified(place) || word(place, 2) == old.0)
-    };
-    Ok(replaced(text, &words, |place| match is_it(place) {
-        true if is_qualified(place) || old.0 == new.0 => Some(quoted(new.1)),
-        true => Some(qualified(new.0, new.1)),
-        false => (is_qualified(place + 2) && is_it(place + 2)).then(|| quoted(new.0)),
-    }))
 }
 
 /// A text in which the schema `old` is called `new`. `members` has the names of what is in that schema.
@@ -127,7 +110,10 @@ mod tests {
     fn only_what_means_the_schema_is_renamed() {
         let renamed = |text| with_renamed(text, ("app", "New"), &BTreeSet::from(["app", "f", "s"])).expect("tokens");
         for (said, now) in [
-            ("APP.f('app.s') || nextval('app.s')", "\"New\".f('app.s') || nextval('\"New\".s')"),
+            (
+                "APP.f('app.s') || nextval('app.s' /*pg_object_7*/)",
+                "\"New\".f('app.s') || nextval('\"New\".s' /*pg_object_7*/)",
+            ),
             ("SELECT app.id FROM app.app", "SELECT app.id FROM \"New\".app"),
             ("ALTER TYPE app.gone SET SCHEMA \"app\"", "ALTER TYPE \"New\".gone SET SCHEMA \"New\""),
             ("CREATE FUNCTION app.f() AS $$ app.f() $$", "CREATE FUNCTION \"New\".f() AS $$ app.f() $$"),

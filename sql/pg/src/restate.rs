@@ -1,13 +1,11 @@
-//! Writes the statements of an object anew, after something that the statements name has changed.
-
-use std::collections::BTreeSet;
+//! Deparses the statements of an object, after a change that [binding](crate::binding) cannot write into their text.
 
 use rupg_catalog::{RangePart, RelKind};
 use rupg_common::{Error, Result};
 
 use crate::{
-    Address, Facts, Names, Object, ObjectKind, Shown,
-    dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_TRIGGER, PG_TYPE},
+    Address, Facts, Names, Object, ObjectKind, Shown, aliases,
+    dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TYPE},
     domains::DomainChange,
     here::Here,
     oids::{self, object_of},
@@ -15,40 +13,39 @@ use crate::{
     types,
 };
 
-/// Without a search path every name has its schema.
-fn nowhere() -> Facts {
-    Facts { schemas: Vec::new(), ..Facts::default() }
-}
-
 impl Names {
-    /// The statements that make an object with the names of `now`. The object was made with these names. 0A000 for an aggregate and a rule.
-    pub fn restated(&self, id: u32, now: &Names) -> Result<Vec<String>> {
+    /// The bound statements that make an object with the names of `now`. These names have made it of `stored`. 0A000 for an aggregate and a rule.
+    pub fn restated(&self, id: u32, stored: &[String], now: &Names) -> Result<Vec<String>> {
         let found = self.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
+        let aliased = now.deparsing_aliases(Some(id))?;
         let statements = match (found.kind, now.oid_of_object(id)) {
-            (ObjectKind::View, Some(oid)) => self.view_statements(oid, now)?,
-            (ObjectKind::Trigger, Some(oid)) => now.trigger_statements(oid)?,
+            (ObjectKind::View, Some(oid)) => self.view_statements(oid, &aliased)?,
+            (ObjectKind::Trigger, Some(oid)) => aliased.trigger_statements(oid)?,
             (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
                 // A body in standard SQL is read again, and may lack its old names.
-                now.shown(Shown::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
+                aliased.shown(Shown::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
-            (ObjectKind::Type, _) => now.type_statement(id)?.map(|text| vec![text]),
+            (ObjectKind::Type, _) => aliased.type_statement(id)?.map(|text| vec![text]),
             _ => None,
         };
         let statements =
             statements.ok_or_else(|| not_yet(&format!("such a change of what {} is made of", found.name)))?;
-        let own = now.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
-        Ok(statements
-            .into_iter()
-            .chain(own.filter_map(|(address, text)| now.comment_statement(address, text)))
-            .collect())
+        let marked = statements.into_iter().map(|text| aliases::with_markers_of(text, &stored.join("\n")));
+        Ok(marked.chain(now.comment_statements(id)).collect())
+    }
+
+    /// The statements that give an object and its parts their comments.
+    pub(crate) fn comment_statements(&self, id: u32) -> Vec<String> {
+        let own = self.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
+        own.filter_map(|(address, text)| self.comment_statement(address, text)).collect()
     }
 
     fn view_statements(&self, oid: u32, now: &Names) -> Result<Option<Vec<String>>> {
         let (Some(view), Some(name)) = (now.catalog().relation(oid), now.name_at(Address::relation(oid), &[])) else {
             return Ok(None);
         };
-        let Some(query) = self.query_of_view(oid, (now, &nowhere()))? else { return Ok(None) };
+        let Some(query) = self.query_of_view(oid, (now, &Facts::without_path()))? else { return Ok(None) };
         let options =
             if view.options.is_empty() { String::new() } else { format!(" WITH ({})", view.options.join(", ")) };
         let mut statements = vec![format!("CREATE VIEW {name}{options} AS {query}")];
@@ -78,7 +75,7 @@ impl Names {
         let catalog = self.catalog();
         let row = self.addresses(id).first().and_then(|address| catalog.type_by_oid(address.oid));
         let (Some(row), Some(Object { schema, name, .. })) = (row, self.object(id)) else { return Ok(None) };
-        let (name, facts) = (qualified(&schema, &name), nowhere());
+        let (name, facts) = (qualified(&schema, &name), Facts::without_path());
         let typed = |oid: u32, type_mod: i32| match object_of(oid).or(oids::table_of(oid)) {
             Some(_) if type_mod < 0 => self.name_at(Address::new(PG_TYPE, oid), &[]).unwrap_or_default(),
             _ => types::shown_with(oid, type_mod, &Here::naming(&facts, self)),
@@ -117,6 +114,10 @@ impl Names {
                 let own = catalog.constraint(address.oid)?;
                 format!("CONSTRAINT {} ON DOMAIN {}", quoted(&own.name), name(Address::new(PG_TYPE, own.domain))?)
             }
+            PG_REWRITE => {
+                let own = catalog.rule(address.oid)?;
+                format!("RULE {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
+            }
             PG_TRIGGER => {
                 let own = catalog.trigger(address.oid)?;
                 format!("TRIGGER {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
@@ -124,22 +125,5 @@ impl Names {
             _ => return None,
         };
         Some(format!("COMMENT ON {subject} IS '{}'", text.replace('\'', "''")))
-    }
-
-    /// Ids of the objects that are made of others of these which have another name in `now`.
-    pub fn users_of_renamed(&self, changed: &[u32], now: &Names) -> Vec<u32> {
-        let named = |object: Object| (object.schema, object.name);
-        let is_renamed = |id: &u32| {
-            self.object(*id).map(named) != now.object(*id).map(named)
-                || now.columns_of_view(*id) != self.columns_of_view(*id)
-        };
-        let mut renamed: Vec<u32> = changed.iter().copied().filter(is_renamed).collect();
-        // A dependency names the function behind an operator.
-        let operators =
-            self.catalog().operators().filter(|row| object_of(row.oid).is_some_and(|id| renamed.contains(&id)));
-        renamed.extend(Vec::from_iter(operators.filter_map(|row| object_of(row.code))));
-        let uses = |row: &&rupg_catalog::Depend| object_of(row.referenced.oid).is_some_and(|id| renamed.contains(&id));
-        let users = self.catalog().depends().iter().filter(uses).filter_map(|row| object_of(row.object.oid));
-        BTreeSet::from_iter(users.filter(|id| !changed.contains(id) && !renamed.contains(id))).into_iter().collect()
     }
 }

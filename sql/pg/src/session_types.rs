@@ -4,8 +4,9 @@ use rupg_catalog::{Catalog, FIRST_NORMAL_OID, Function, Operator, RangePart, Typ
 use rupg_pgcatalog::builtin::{self, SessionType};
 
 use crate::{
+    aliases,
     extensions::base_type,
-    oids::{C, SQL},
+    oids::{C, SQL, object_of},
 };
 
 /// The types, functions and operators of a catalog as the crates behind the door look them up: to be run, or to be shown as they are.
@@ -21,45 +22,7 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
         .map(|row| row.object.oid)
         .collect();
     let functions = catalog.functions().filter(|function| user(function.oid) && !made_with.contains(&function.oid));
-    all.extend(functions.map(|function| {
-        let Function {
-            oid,
-            namespace,
-            lang,
-            strict,
-            retset,
-            volatile,
-            cost,
-            leakproof,
-            kind,
-            rettype,
-            nargdefaults,
-            ..
-        } = *function;
-        SessionType::Function(builtin::SessionFunction {
-            oid,
-            name: function.name.clone(),
-            namespace,
-            // Of what a function in SQL says, too, the session runs the statements: the engine would take other functions for those of `own`.
-            // Functions in C are those of extensions.
-            lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
-            strict,
-            retset,
-            volatile,
-            cost,
-            leakproof,
-            kind,
-            rettype,
-            argtypes: function.argtypes.clone(),
-            allargtypes: function.allargtypes.clone(),
-            argmodes: function.argmodes.clone(),
-            argnames: function.argnames.clone(),
-            variadic: rupg_exec::variadic_type(catalog, function),
-            argdefaults: function.argdefaults.clone(),
-            nargdefaults,
-            src: if matches!(lang, INTERNAL | C) { function.src.clone() } else { String::new() },
-        })
-    }));
+    all.extend(functions.map(|row| SessionType::Function(function(catalog, row, shown))));
     all.extend(catalog.operators().map(operator));
     all.extend(catalog.aggregates().map(|row| {
         SessionType::Aggregate(builtin::SessionAggregate {
@@ -75,7 +38,55 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
         })
     }));
     base_type::catalog::complete(&mut all, catalog);
+    add_aliases(&mut all, catalog, shown);
     all
+}
+
+/// Repeats functions and operators in their [alias schemas](aliases). A look-up by oid finds the earlier row.
+fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
+    let alias = |oid: u32, real: u32| {
+        Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
+    };
+    let operators = Vec::from_iter(all.iter().filter_map(|known| {
+        let SessionType::Operator(row) = known else { return None };
+        // The comparisons of a text type have built-in oids.
+        let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
+        Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
+    }));
+    all.extend(operators);
+    all.extend(catalog.functions().filter_map(|row| {
+        let namespace = alias(row.oid, row.namespace)?;
+        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function(catalog, row, shown) }))
+    }));
+}
+
+fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::SessionFunction {
+    let Function {
+        oid, namespace, lang, strict, retset, volatile, cost, leakproof, kind, rettype, nargdefaults, ..
+    } = *function;
+    builtin::SessionFunction {
+        oid,
+        name: function.name.clone(),
+        namespace,
+        // Of what a function in SQL says, too, the session runs the statements: the engine would take other functions for those of `own`.
+        // Functions in C are those of extensions.
+        lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
+        strict,
+        retset,
+        volatile,
+        cost,
+        leakproof,
+        kind,
+        rettype,
+        argtypes: function.argtypes.clone(),
+        allargtypes: function.allargtypes.clone(),
+        argmodes: function.argmodes.clone(),
+        argnames: function.argnames.clone(),
+        variadic: rupg_exec::variadic_type(catalog, function),
+        argdefaults: function.argdefaults.clone(),
+        nargdefaults,
+        src: if matches!(lang, INTERNAL | C) { function.src.clone() } else { String::new() },
+    }
 }
 
 fn operator(row: &Operator) -> SessionType {

@@ -5,9 +5,8 @@ use rupg_common::Result;
 use rupg_types::oid;
 
 use crate::{
-    Facts, Names,
+    Facts, Names, aliases,
     here::Here,
-    io::shown_with,
     names::{NewColumn, Unique},
     oids::{OWNER, oid_of},
     parsed::{parse, qualified, quoted},
@@ -67,7 +66,7 @@ impl Names {
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid_of(id));
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
-            self.make_in(schema, &definition((schema, name), columns, by))?;
+            self.make(&self.definition((schema, name), columns, by))?;
         } else {
             catalog.create_table(new)?;
         }
@@ -78,7 +77,7 @@ impl Names {
         let table = qualified(schema, name);
         for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
             self.catalog_mut().set_next_oid(unique.oid);
-            self.make_in(schema, definition)?;
+            self.make(definition)?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
             // A primary key first makes a NOT NULL constraint for each of its columns.
@@ -88,19 +87,16 @@ impl Names {
             let (name, of) = (quoted(&unique.name), of.join(", "));
             let kind = if unique.primary { "PRIMARY KEY" } else { "UNIQUE" };
             let deferral = if unique.deferrable { " DEFERRABLE" } else { "" };
-            self.extend(
-                schema,
-                &match unique.constraint {
-                    true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
-                    false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
-                },
-            )?;
+            self.extend(&match unique.constraint {
+                true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
+                false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
+            })?;
         }
         self.catalog_mut().set_next_oid(others);
         for column in columns {
             if let Some(default) = &column.default {
                 let column = quoted(&column.name);
-                self.extend(schema, &format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+                self.extend(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
             }
         }
         for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
@@ -110,18 +106,16 @@ impl Names {
     }
 
     /// Gives a table that is being added a key or a default. Any other statement copies the catalog, so n tables would take n² steps.
-    fn extend(&mut self, schema: &str, text: &str) -> Result<()> {
-        // A name in a string may mean one of the tables that `before_tables` lacks.
-        if let ([parsed], false) = (&parse(text)?[..], text.to_ascii_lowercase().contains("regclass")) {
-            let (before, mut schemas) = (self.before_tables(), vec!["public".to_owned(), schema.to_owned()]);
-            schemas.dedup();
-            let facts = Facts { schemas, ..Facts::default() };
+    fn extend(&mut self, text: &str) -> Result<()> {
+        // An alias may mean one of the tables that `before_tables` lacks.
+        if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty()) {
+            let (before, facts) = (self.before_tables(), Facts::without_path());
             let here = Here::naming(&facts, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &here, self.catalog_mut(), OWNER).result.is_ok() {
                 return Ok(());
             }
         }
-        self.make_in(schema, text)
+        self.make(text)
     }
 
     /// Adds a CHECK of a table; `expr` is its condition.
@@ -134,7 +128,7 @@ impl Names {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
         let made = format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
-        self.make_in(schema, &made)?;
+        self.make(&made)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }
@@ -148,34 +142,29 @@ impl Names {
         Ok(())
     }
 
-    /// Runs statements that make or change objects.
+    /// Runs bound statements that make or change objects.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
-        self.make_in("public", text)
-    }
-
-    /// The same for statements with expressions of a table in this schema.
-    fn make_in(&mut self, schema: &str, text: &str) -> Result<()> {
-        parse(text)?.iter().try_for_each(|parsed| {
-            Names::searching(self.schemas(), schema, |schemas| {
-                self.run(parsed, &Facts { schemas, ..Facts::default() }).map(drop)
-            })
-        })
+        self.add_aliases(text)?;
+        let facts = Facts::without_path().with_markers(text);
+        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
     }
 
     /// There is no schema `public` any more.
     pub fn drop_public(&mut self) -> Result<()> {
         self.make("DROP SCHEMA public")
     }
-}
 
-/// The statement that makes a table with generated columns, or a partitioned one.
-fn definition((schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
-    let column = |column: &NewColumn| {
-        let generated = column.generated.as_ref();
-        let generated = generated.map_or_else(String::new, |expr| format!(" GENERATED ALWAYS AS ({expr}) STORED"));
-        format!("{} {}{generated}", quoted(&column.name), shown_with(column.oid, column.type_mod))
-    };
-    let columns: Vec<String> = columns.iter().map(column).collect();
-    let by = by.map_or_else(String::new, |by| format!(" PARTITION BY {by}"));
-    format!("CREATE TABLE {} ({}){by}", qualified(schema, name), columns.join(", "))
+    /// The statement that makes a table with generated columns, or a partitioned one.
+    fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
+        let facts = Facts::without_path();
+        let here = Here::naming(&facts, self);
+        let column = |column: &NewColumn| {
+            let generated = column.generated.as_ref();
+            let generated = generated.map_or_else(String::new, |expr| format!(" GENERATED ALWAYS AS ({expr}) STORED"));
+            format!("{} {}{generated}", quoted(&column.name), types::shown_with(column.oid, column.type_mod, &here))
+        };
+        let columns: Vec<String> = columns.iter().map(column).collect();
+        let by = by.map_or_else(String::new, |by| format!(" PARTITION BY {by}"));
+        format!("CREATE TABLE {} ({}){by}", qualified(schema, name), columns.join(", "))
+    }
 }

@@ -101,6 +101,11 @@ pub(crate) fn names_of(oid: u32) -> Option<Arc<Names>> {
     own.or_else(|| catalogs.values().next()).cloned()
 }
 
+/// Changes whenever a type is learned.
+pub fn generation() -> u64 {
+    GENERATION.load(Ordering::Acquire)
+}
+
 /// What was learned.
 pub(crate) fn learned() -> Vec<SessionType> {
     LEARNED.read().unwrap_or_else(PoisonError::into_inner).iter().map(|(_, known)| known.clone()).collect()

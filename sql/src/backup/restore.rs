@@ -124,6 +124,7 @@ impl Gateway {
         set_counter(&txn, CATALOG_VERSION, version)?;
         set_counter(&txn, RESTORED, backup.0)?;
         txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
-        self.publish(version.into()).await
+        self.publish(version.into()).await?;
+        self.upgrade_definitions().await
     }
 }

@@ -24,7 +24,6 @@ use catalog::{
     TableDescriptor,
     descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
     error::{SqlError, SqlResult, SqlState},
-    expression::parsed,
     foreign_key::Deferral,
     name::quoted,
     types::{ColumnType, Datum, FormatSettings, PgType, values},
@@ -34,7 +33,6 @@ use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
 };
-use sqlparser::ast::Expr;
 
 use super::{
     key::{self, KeyColumn},
@@ -169,7 +167,7 @@ impl Computed {
                 (general(expression), gives)
             }
         };
-        let simple = index.predicate.as_deref().and_then(parsed).and_then(|expr| check::compile(&expr, table).ok());
+        let simple = index.predicate.as_deref().and_then(|text| check::compile(text, table).ok());
         Ok(Computed {
             keys: keys.into_iter().zip(index.keys.iter().map(|key| &key.expr)).map(key).collect(),
             predicate: simple.or_else(|| predicate.map(general)),
@@ -366,10 +364,9 @@ impl IndexCodec {
 
 /// An expression as messages show it: in parentheses, unless it is a column or a call.
 fn label(text: &str) -> String {
-    match parsed(text) {
-        Some(Expr::Identifier(_) | Expr::Function(_)) | None => text.to_owned(),
-        Some(_) => format!("({text})"),
-    }
+    let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
+    let shown = pg::aliases::remove(text, |_| String::new());
+    if is_column || pg::binding::called_function(text).is_some() { shown } else { format!("({shown})") }
 }
 
 fn corrupt(what: &str) -> SqlError {

@@ -128,8 +128,7 @@ impl Input {
                     .map_err(|refusal| refusal.into_error("COPY with a sequence for a column of this type"))?;
                 input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
                 input.drawn.push((at, stored));
-            } else if let Some(default) = column.default.as_ref().filter(|_| !is_copied) {
-                let default = default::compile(default, column, &target.table.family.callable)?;
+            } else if !is_copied && let Some(default) = default::of(&target.table, at)? {
                 match default.is_volatile() {
                     true => input.computed.0.push((at, default)),
                     false => input.template[at] = default.eval(&env)?,

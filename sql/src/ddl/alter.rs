@@ -7,9 +7,7 @@
 //! | SET NOT NULL | are looked through |
 //! | TYPE | stay where each value is kept in the same way, otherwise they are rewritten |
 
-use std::{ops::ControlFlow, sync::Arc};
-
-use sqlparser::ast::{Expr, Ident, Statement, VisitMut, visit_expressions_mut};
+use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
@@ -18,8 +16,7 @@ use catalog::{
     dependency,
     descriptor::MAX_COLUMNS,
     error::{SqlError, SqlResult, SqlState},
-    expression::{self, columns_of},
-    name::{RelationName, folded, quoted},
+    name::{RelationName, quoted},
     protection::Protection,
     store,
     types::{ColumnType, PgType},
@@ -149,7 +146,9 @@ impl Altering<'_> {
         draws: Option<Draws>,
     ) -> SqlResult<()> {
         let at = new.columns.len() - 1;
-        new.family.callable = pending.catalog.callable(new.expressions());
+        if draws.is_none() {
+            default::bind(pending, &mut new, at)?;
+        }
         if let Some(text) = new.columns[at].generated.clone() {
             return self.fill_generated(pending, table, new, &text).await;
         }
@@ -173,12 +172,13 @@ impl Altering<'_> {
             }
             (None, None) => None,
             (None, Some(text)) => {
-                let scalar = default::compile(&text, &new.columns[at], &new.family.callable)?;
-                if matches!(&scalar, Scalar::General(expression) if expression.is_volatile()) {
-                    Some(Source::Computed(scalar))
+                let default =
+                    Expression::default(&text, &new.columns[at], &new.family.callable)?.for_statement(&pending.facts);
+                if default.is_volatile() {
+                    Some(Source::volatile(&pending.catalog, default, &text)?)
                 } else {
                     let settings = &self.alone.settings;
-                    let value = scalar.eval(&Env { row: &[], params: &[], now_us: settings.now_us, settings })?;
+                    let value = default.eval(&Env { row: &[], params: &[], now_us: settings.now_us, settings })?;
                     if !value.is_null() {
                         new.columns[at].missing = Some(alone(&new.columns[at], &value));
                     }
@@ -275,9 +275,10 @@ impl Altering<'_> {
                 (column.default, column.sequence) = (None, None);
             }
             ColumnAction::SetDefault(value) => {
-                if let Some(draws) = column::set_default(column, value, &pending.catalog)? {
+                if let Some(draws) = column::set_default(column, value) {
                     self.draw(pending, &mut new, at, draws).await?;
                 }
+                default::bind(pending, &mut new, at)?;
             }
             ColumnAction::SetType { type_name, collation, using } => {
                 self.set_type(pending, table, at, (type_name, using.as_ref().map(|using| using.text.as_str()))).await?;
@@ -330,25 +331,22 @@ impl Altering<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
-        let named =
-            |text: &String| expression::parsed(text).is_none_or(|expr| columns_of(&expr).contains(&column.name));
+        super::expressions::follow_type(pending, &mut new, at)?;
+        let named = |text: &String| table.read_by(text).contains(&at);
         let computed = table
             .special_indexes
             .iter()
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
             .any(named);
-        let compile_checks = |new: &TableDescriptor| {
-            new.checks
-                .iter()
-                .filter_map(|known| expression::parsed(&known.expr))
-                .try_for_each(|expr| check::compile(&expr, new).map(drop))
-        };
+        let compile_checks =
+            |new: &TableDescriptor| new.checks.iter().try_for_each(|known| check::compile(&known.expr, new).map(drop));
         if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
             compile_checks(&new)?;
             pending.put(Arc::new(new));
             return Ok(());
         }
         let text = using.map_or_else(|| quoted(&table.columns[at].name), ToString::to_string);
+        let text = pending.bind(table, new.columns[at].assignment(), &text)?;
         let saying = pending.catalog.saying(table, &text);
         let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
             None if error.sqlstate == SqlState::DATATYPE_MISMATCH => cannot_cast("column", &table.columns[at], to),
@@ -356,7 +354,6 @@ impl Altering<'_> {
         })?;
         if let Some(text) = &new.columns[at].default
             && new.columns[at].sequence.is_none()
-            && new.columns[at].drawing_default().is_none()
         {
             let compiled = default::compile(text, &new.columns[at], &table.family.callable);
             compiled.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
@@ -490,62 +487,10 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
     }
     column::check_name(&name)?;
     let mut new = foreign_key::next(table);
-    let checks = new.checks.iter_mut().map(|check| &mut check.expr);
-    let generated = new.columns.iter_mut().filter_map(|column| column.generated.as_mut());
-    let keys = new.special_indexes.iter_mut().flat_map(|index| {
-        let keys = index.keys.iter_mut().map(|key| &mut key.expr);
-        keys.chain(&mut index.predicate)
-    });
-    // A partition key reads like a call: `RANGE (a, b)`.
-    let partitions = new
-        .family
-        .partitioned_by
-        .iter_mut()
-        .chain(new.family.partition.iter_mut().map(|partition| &mut partition.constraint));
-    for text in checks.chain(generated).chain(keys).chain(partitions) {
-        let Some(mut expr) = expression::parsed(text) else { continue };
-        rename_in(&mut expr, old, &name);
-        *text = expr.to_string();
-    }
-    for index in &mut new.special_indexes {
-        if let Ok(Some(mut statement)) =
-            sqlparser::parser::Parser::parse_sql(&sqlparser::dialect::PostgreSqlDialect {}, &index.definition)
-                .map(|mut all| all.pop())
-        {
-            rename_in(&mut statement, old, &name);
-            if let Statement::CreateIndex(create) = &mut statement {
-                create
-                    .include
-                    .iter_mut()
-                    .filter(|known| folded(known) == old)
-                    .for_each(|known| *known = Ident::new(quoted(&name)));
-            }
-            index.definition = statement.to_string();
-        }
-    }
     super::materialized::rename_column(pending, table, [old, &name]);
     new.columns[at].name = name;
     pending.put(Arc::new(new));
     Ok(())
-}
-
-/// Expressions name a column as it is called from now on.
-pub fn rename_in(tree: &mut impl VisitMut, old: &str, name: &str) {
-    let now = match quoted(name) == name {
-        true => Ident::new(name),
-        false => Ident::with_quote('"', name),
-    };
-    let _ = visit_expressions_mut(tree, |part| {
-        let last = match part {
-            Expr::Identifier(ident) => Some(ident),
-            Expr::CompoundIdentifier(parts) => parts.last_mut(),
-            _ => None,
-        };
-        if let Some(ident) = last.filter(|ident| folded(ident) == old) {
-            ident.clone_from(&now);
-        }
-        ControlFlow::<()>::Continue(())
-    });
 }
 
 fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {

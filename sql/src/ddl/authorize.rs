@@ -3,23 +3,19 @@
 //! The checks of tables run before their locks are taken, so a stranger cannot block a table. They run again after the locks.
 //! An unknown name passes, and the statement reports it. [`super::owner::settle`] checks the privilege CREATE afterwards.
 
-use std::sync::Arc;
-
 use catalog::{
     CatalogSnapshot, Entity, Table,
     access::{Class, Securable, denied},
     acl,
-    error::{SqlError, SqlResult},
-    name::{RelationName, quoted},
+    error::SqlResult,
+    name::RelationName,
 };
 use pg::{
     DatabaseStatement, Defined, ObjectKind,
-    authority::Authority,
     ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
 };
 
-use super::{Pending, alter_table, locks, type_name};
-use crate::row_engine::RowPlan;
+use super::{alter_table, locks, type_name};
 
 /// A table, an index or a sequence, found as the statement about that class finds it.
 fn relation(
@@ -189,22 +185,8 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
     Ok(())
 }
 
-/// A new default or generated column may only call functions that the user could name in a query.
-pub fn defaults(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
-    let (now, changed) = (&pending.catalog, pending.tables_since(before).filter(|_| !before.is_superuser()));
-    for table in changed.filter(|table| !table.family.callable.is_empty()) {
-        let older = || [&table.id].into_iter().chain(&table.family.parents).filter_map(|id| before.by_id(*id));
-        let texts = table
-            .columns
-            .iter()
-            .filter(|column| column.sequence.is_none())
-            .flat_map(|column| column.default.iter().chain(&column.generated));
-        for text in texts.filter(|text| !older().any(|old| old.expressions().any(|known| known == *text))) {
-            let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-            let facts =
-                pg::Facts { schemas: now.schemas(), user: pg::User::of(Arc::clone(now) as _), ..pg::Facts::default() };
-            RowPlan::new(&sql, now, &[], &facts).map_err(SqlError::without_position)?;
-        }
-    }
-    Ok(())
+/// A new expression of a table may only name objects in schemas that the user may use.
+pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
+    let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
+    named.try_for_each(|part| catalog.check_schema_usage(&part))
 }

@@ -1,20 +1,23 @@
-//! CHECK constraints: kept as text in the descriptor, compiled where rows are written. PURE.
+//! CHECK constraints: bound when they are made, and compiled once for each descriptor.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::sync::{Arc, LazyLock};
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor,
+    Table, TableDescriptor,
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    expression::{columns_of, parsed},
-    types::{Datum, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
-use pg::ddl::CheckClause;
-use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
+use pg::{
+    binding::{TextKind, columns_of, has_subquery},
+    ddl::CheckClause,
+};
 
+use super::Pending;
 use crate::{
+    descriptor_cache::DescriptorCache,
     row_engine::Expression,
-    scalar::{Compiler, Env, ParamTypes, Refusal, Scalar},
+    scalar::{self, Compiler, Env, ParamTypes, Scalar},
 };
 
 /// A compiled constraint.
@@ -22,40 +25,67 @@ use crate::{
 pub struct Check {
     /// Its name.
     pub name: String,
-    scalar: Option<Scalar>,
+    scalar: SqlResult<Scalar>,
+    /// The result may depend on the user, the time or a setting.
+    pub is_mutable: bool,
+    /// The session that writes the rows.
+    session: Option<Arc<FormatSettings>>,
 }
 
 impl Check {
     /// For rows of `table`.
     pub fn new(table: &TableDescriptor, check: &CheckDescriptor) -> Self {
-        let scalar = parsed(&check.expr).and_then(|expr| compile(&expr, table).ok());
-        Check { name: check.name.clone(), scalar }
+        let scalar = compile(&check.expr, table);
+        Check { name: check.name.clone(), is_mutable: scalar.as_ref().is_ok_and(is_mutable), scalar, session: None }
+    }
+
+    /// A table's CHECK constraints, and the condition of its partition bound.
+    pub fn of(table: &Table) -> (Vec<Check>, Option<Check>) {
+        static COMPILED: LazyLock<DescriptorCache<(Vec<Check>, Option<Check>)>> =
+            LazyLock::new(DescriptorCache::default);
+        if table.checks.is_empty() && table.family.partition.is_none() {
+            return (Vec::new(), None);
+        }
+        Arc::unwrap_or_clone(COMPILED.get(table, || {
+            let bound = table.family.partition.as_ref().map(|own| CheckDescriptor::unnamed(own.constraint.clone()));
+            (
+                table.checks.iter().map(|check| Check::new(table, check)).collect(),
+                bound.map(|own| Check::new(table, &own)),
+            )
+        }))
+    }
+
+    /// The same constraint for the rows of a session. `settings` must have the time of its transaction.
+    pub fn in_session(self, settings: &FormatSettings) -> Self {
+        Check { session: self.is_mutable.then(|| Arc::new(settings.clone())), ..self }
     }
 
     /// It is not false for the row.
     pub fn holds(&self, row: &[Datum]) -> SqlResult<bool> {
-        let scalar = self.scalar.as_ref();
-        let scalar = scalar.ok_or_else(|| SqlError::internal(format!("constraint {} does not compile", self.name)))?;
-        Ok(scalar.truth(&Env::of_row(row))? != Some(false))
+        let of_session =
+            self.session.as_deref().map(|settings| Env { row, params: &[], now_us: settings.now_us, settings });
+        let scalar = self.scalar.as_ref().map_err(SqlError::clone)?;
+        Ok(scalar.truth(&of_session.unwrap_or_else(|| Env::of_row(row)))? != Some(false))
     }
 }
 
-/// The constraint of a new table; `taken` are names of others of it.
+/// A new constraint of a table; `taken` are the names of its other constraints.
 pub fn described(
-    catalog: &CatalogSnapshot,
+    pending: &Pending,
     table: &TableDescriptor,
     said: CheckClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<CheckDescriptor> {
-    let expr = parsed(&said.expr).ok_or_else(|| SqlError::unsupported("this form of CHECK"))?;
-    let columns = columns_of(&expr);
-    for name in &columns {
-        if table.position(name).is_none_or(|at| table.columns[at].hidden) {
-            return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
-        }
+    if has_subquery(&said.expr) {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
     }
-    compile(&expr, &catalog.saying(table, &said.expr))?;
+    let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &said.expr)?);
+    let columns = columns_of(&expr);
+    if columns.iter().any(|name| table.position(name).is_none()) {
+        return Err(SqlError::unsupported("a system column or a whole row in a check constraint"));
+    }
+    compile(&expr, &catalog.saying(table, &expr))?;
     let name = match said.name {
         Some(name) if taken.contains(&name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
@@ -68,75 +98,22 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken)
         }
     };
-    Ok(CheckDescriptor { id, name, expr: said.expr, not_valid: false, no_inherit: said.no_inherit })
+    Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: said.no_inherit })
 }
 
-/// A query stands in the expression.
-pub fn has_subquery(expr: &Expr) -> bool {
-    let found = visit_expressions(expr, |part| match part {
-        Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    found.is_break()
-}
-
-/// 42804 for one that is no condition.
-pub fn compile(expr: &Expr, table: &TableDescriptor) -> SqlResult<Scalar> {
-    let general = || {
-        if has_subquery(expr) {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
-        }
-        Ok(Scalar::General(Arc::new(Expression::check(&expr.to_string(), table)?)))
-    };
-    let mut compiler = Compiler::over(table, None, ParamTypes::default());
-    match compiler.expr(&plain(expr)) {
-        Ok(typed) if depends(&typed.scalar) => general(),
-        Ok(typed) if typed.column_type.pg_type == PgType::Bool => Ok(typed.scalar),
-        Ok(typed) if typed.column_type.pg_type == PgType::Unknown => general(),
-        Ok(typed) => {
-            let found = typed.column_type.pg_type.sql_name();
-            let message = format!("argument of CHECK must be type boolean, not type {found}");
-            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
-        }
-        Err(Refusal::Error(error)) => Err(error),
-        Err(Refusal::Unknown) => general(),
+/// Compiles a bound condition. 42804 for an expression of another type.
+pub fn compile(text: &str, table: &TableDescriptor) -> SqlResult<Scalar> {
+    let simple =
+        scalar::stored(text).and_then(|expr| Compiler::over(table, None, ParamTypes::default()).expr(&expr).ok());
+    match simple.filter(|typed| typed.column_type.pg_type == PgType::Bool) {
+        Some(typed) => Ok(typed.scalar),
+        None => Ok(Scalar::General(Arc::new(Expression::check(text, table)?))),
     }
 }
 
-/// It depends on when or in which time zone it is computed.
-fn depends(scalar: &Scalar) -> bool {
+fn is_mutable(scalar: &Scalar) -> bool {
     scalar.any(&mut |part| match part {
         Scalar::Call(function, _) => !function.is_immutable(),
-        other => matches!(other, Scalar::Now | Scalar::Param(_) | Scalar::Input(..)),
+        other => matches!(other, Scalar::Now | Scalar::General(_)),
     })
-}
-
-/// The same with IN and NOT BETWEEN in words that the compiler knows.
-fn plain(expr: &Expr) -> Expr {
-    let boxed = |expr: &Expr| Box::new(plain(expr));
-    let not = |expr: Expr| Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(expr) };
-    match expr {
-        Expr::Nested(inner) => Expr::Nested(boxed(inner)),
-        Expr::UnaryOp { op, expr } => Expr::UnaryOp { op: *op, expr: boxed(expr) },
-        Expr::BinaryOp { left, op, right } => Expr::BinaryOp { left: boxed(left), op: op.clone(), right: boxed(right) },
-        Expr::InList { expr, list, negated } if !list.is_empty() => {
-            let equal = |item: &Expr| Expr::BinaryOp {
-                left: expr.clone(),
-                op: BinaryOperator::Eq,
-                right: Box::new(item.clone()),
-            };
-            let or = |left: Expr, right: Expr| Expr::BinaryOp {
-                left: Box::new(left),
-                op: BinaryOperator::Or,
-                right: Box::new(right),
-            };
-            let any = list.iter().map(equal).reduce(or).unwrap_or_else(|| Expr::Nested(expr.clone()));
-            if *negated { not(Expr::Nested(Box::new(any))) } else { Expr::Nested(Box::new(any)) }
-        }
-        Expr::Between { expr, negated: true, low, high } => {
-            let between = Expr::Between { expr: expr.clone(), negated: false, low: low.clone(), high: high.clone() };
-            not(Expr::Nested(Box::new(between)))
-        }
-        other => other.clone(),
-    }
 }

@@ -9,7 +9,7 @@ use catalog::{
 };
 use pg::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, IdentityClause, SequenceOptions};
 
-use super::{collation, default, type_name};
+use super::{collation, type_name};
 
 /// From which sequence a column's default is drawn.
 pub enum Draws {
@@ -48,7 +48,7 @@ pub fn read(
     let draws = match &definition.value {
         None => None,
         Some(ColumnValue::Serial) => Some(Draws::New(Box::default())),
-        Some(ColumnValue::Default(expr)) => set_default(&mut column, expr, catalog)?,
+        Some(ColumnValue::Default(expr)) => set_default(&mut column, expr),
         Some(ColumnValue::Identity(identity)) => Some(set_identity(&mut column, identity)?),
         Some(ColumnValue::Generated(text)) => {
             column.generated = Some(text.clone());
@@ -74,25 +74,16 @@ pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) ->
     Ok(Draws::New(Box::new(identity.options.clone())))
 }
 
-/// Gives a column another DEFAULT. Returns the sequence that the column then draws from.
-pub fn set_default(
-    column: &mut ColumnDescriptor,
-    expr: &Expression,
-    catalog: &CatalogSnapshot,
-) -> SqlResult<Option<Draws>> {
+/// Gives a column another DEFAULT, which is not bound yet. Returns the sequence that the column then draws from.
+pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<Draws> {
     // DEFAULT NULL says nothing, unless a domain has a default. PostgreSQL also keeps it for a type with a modifier.
     let ColumnType { pg_type, type_mod } = column.column_type;
     let is_kept = expr.form != ExpressionForm::Null || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
     (column.default, column.sequence) = (is_kept.then(|| expr.text.clone()), None);
-    if let ExpressionForm::NextValue(sequence) = &expr.form
-        && pg_type.is_integer()
-    {
-        return Ok(Some(Draws::Named(sequence.clone())));
+    match &expr.form {
+        ExpressionForm::NextValue(sequence) if pg_type.is_integer() => Some(Draws::Named(sequence.clone())),
+        _ => None,
     }
-    if column.drawing_default().is_none() {
-        default::compile(&expr.text, column, &catalog.callable(std::iter::once(expr.text.as_str())))?;
-    }
-    Ok(None)
 }
 
 /// 42P16 for a type that columns cannot have.

@@ -64,6 +64,7 @@ pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Address, Securabl
         objects: Vec::new(),
         others: numbers.into_iter().chain([text]).collect(),
         rule_of: None,
+        is_bound: false,
         extension: None,
     }));
     Ok(())

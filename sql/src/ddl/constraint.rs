@@ -178,7 +178,7 @@ async fn add_check(
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let taken: Vec<String> = names_of(table);
-    let described = CheckDescriptor { not_valid, ..check::described(&pending.catalog, table, said, id, &taken)? };
+    let described = CheckDescriptor { not_valid, ..check::described(pending, table, said, id, &taken)? };
     if !not_valid {
         check_rows(gateway, pending, table, (&described, alone)).await?;
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Sequence, SequenceDescriptor, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{Topic, WHOLE},
     descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -64,11 +64,10 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         design.table.primary_key = Some(free);
     }
     let references = std::mem::take(&mut design.references);
-    let (mut table, sequences) = made(gateway, &pending.catalog, design, references.len()).await?;
+    let mut table = made(gateway, pending, design, references.len()).await?;
     add_references(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
-    sequences.into_iter().for_each(|sequence| pending.create_sequence(sequence));
     Ok(None)
 }
 
@@ -92,13 +91,9 @@ fn add_references(
     Ok(())
 }
 
-/// The table of a design with its sequences, under new ids; `more` ids behind theirs are free.
-async fn made(
-    gateway: &Gateway,
-    catalog: &CatalogSnapshot,
-    design: Design,
-    more: usize,
-) -> SqlResult<(TableDescriptor, Vec<Sequence>)> {
+/// The table of a design, whose sequences go into `pending`, under new ids; `more` ids behind theirs are free.
+async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: usize) -> SqlResult<TableDescriptor> {
+    let catalog = &Arc::clone(&pending.catalog);
     let Design { mut table, draws, uniques, checks, .. } = design;
 
     let mut names = vec![table.name.clone()];
@@ -109,7 +104,6 @@ async fn made(
     let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
     table.id = id;
     table.storage_id = id;
-    let mut sequences = Vec::new();
     for (at, draws) in draws {
         let sequence = match draws {
             Draws::Named(name) => named_sequence(catalog, &name)?,
@@ -120,12 +114,13 @@ async fn made(
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
                 }
-                sequences.push(Arc::new(sequence));
+                pending.create_sequence(Arc::new(sequence));
                 id
             }
         };
         table.columns[at].sequence = Some(sequence);
     }
+    (0..table.columns.len()).try_for_each(|at| super::default::bind(pending, &mut table, at))?;
     for unique in uniques {
         id += 1;
         let index = index::unique_index(catalog, &table, unique, id, &names)?;
@@ -134,12 +129,12 @@ async fn made(
     }
     for said in checks {
         id += 1;
-        let check = check::described(catalog, &table, said, id, &names)?;
+        let check = check::described(pending, &table, said, id, &names)?;
         names.push(check.name.clone());
         table.checks.push(check);
     }
     table.checks.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok((table, sequences))
+    Ok(table)
 }
 
 pub(super) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult<u32> {
@@ -236,12 +231,7 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
     let mut uniques = without_repeats(&mut key, uniques);
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
-    let mut table = TableDescriptor { schema, primary_key, ..TableDescriptor::new(0, name, columns, key) };
-    table.family.callable = catalog.callable(table.expressions());
-    for column in &table.columns {
-        let Some(text) = &column.generated else { continue };
-        generation(text, &table, column)?;
-    }
+    let table = TableDescriptor { schema, primary_key, ..TableDescriptor::new(0, name, columns, key) };
     Ok(Design { table, draws, uniques, checks, references })
 }
 

@@ -59,6 +59,7 @@ pub async fn run(
                 objects: Vec::new(),
                 others: is_template.then(|| "is_template".to_owned()).into_iter().collect(),
                 rule_of: None,
+                is_bound: false,
                 extension: None,
             }));
             pending.protect(

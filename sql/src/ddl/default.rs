@@ -1,96 +1,57 @@
-//! DEFAULT expressions: kept as text in the descriptor, compiled where a plan needs them. PURE.
+//! DEFAULT and GENERATED expressions: bound when they are made, and compiled once for each descriptor.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use catalog::{
-    Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    Callable, ColumnDescriptor, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    expression,
-    types::{FormatSettings, PgType, text as texts},
 };
-use sqlparser::{
-    ast::{DataType, Expr, Value},
-    dialect::PostgreSqlDialect,
-    parser::Parser,
-};
+use pg::binding::{columns_of, has_subquery};
 
-use super::{Pending, check::has_subquery};
+use super::Pending;
 use crate::{
+    descriptor_cache::DescriptorCache,
     row_engine::Expression,
-    scalar::{Compiler, Env, ParamTypes, Refusal, Scalar},
-    statement::type_names,
+    scalar::{self, Compiler, ParamTypes, Scalar},
 };
 
-/// Compiles a column's DEFAULT; `callable` is its table's.
+/// Binds the new default or generation expression of the column at this position. Errors are PostgreSQL's.
+pub fn bind(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+    let mut column = table.columns[at].clone();
+    let refuse = |what: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {what}")));
+    let kind = column.assignment();
+    let text = match (&mut column.default, &mut column.generated) {
+        (_, Some(text)) if has_subquery(text) => return refuse("subquery in column generation expression"),
+        (Some(text), _) if has_subquery(text) => return refuse("subquery in DEFAULT expression"),
+        (Some(text), _) if !columns_of(text).is_empty() => return refuse("column reference in DEFAULT expression"),
+        (_, Some(text)) | (Some(text), _) if column.sequence.is_none() => text,
+        _ => return Ok(()),
+    };
+    *text = pending.bind(table, kind, text)?;
+    table.columns[at] = column;
+    table.family.callable = Callable::of_table(table, &pending.catalog);
+    let (column, callable) = (&table.columns[at], &table.family.callable);
+    match (&column.default, &column.generated) {
+        (_, Some(text)) => super::create_table::generation(text, table, column).map(drop),
+        // The end of the statement checks the defaults that only the row engine computes.
+        (Some(text), _) if !callable.needs_session(text) => Expression::default(text, column, callable).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Compiles a column's bound DEFAULT; `callable` is its table's.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
-    if column.drawing_default().is_some() {
-        return Err(SqlError::unsupported("this use of a default with nextval in an expression"));
-    }
-    let expr = Parser::new(&PostgreSqlDialect {})
-        .try_with_sql(text)
-        .and_then(|mut parser| parser.parse_expr())
-        .map_err(|e| SqlError::internal(format!("the default of column {} does not parse: {e}", column.name)))?;
-    compile_expr(&expr, column, callable)
+    let simple = |expr| Compiler::new(ParamTypes::default()).assigned(&expr, column.column_type, &column.name).ok();
+    let general = || Ok(Scalar::General(Arc::new(Expression::default(text, column, callable)?)));
+    scalar::stored(text).and_then(simple).map_or_else(general, Ok)
 }
 
-/// The same for an expression that is parsed already.
-pub fn compile_expr(expr: &Expr, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
-    match Compiler::new(ParamTypes::default()).assigned(expr, column.column_type, &column.name) {
-        Ok(scalar) => Ok(scalar),
-        Err(Refusal::Error(error)) => Err(error),
-        Err(Refusal::Unknown) if is_column(expr) => {
-            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression"))
-        }
-        Err(Refusal::Unknown) if has_subquery(expr) => {
-            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"))
-        }
-        Err(Refusal::Unknown) => {
-            let expression = Expression::default(&expr.to_string(), column, callable)?;
-            Ok(Scalar::General(Arc::new(expression)))
-        }
-    }
-}
-
-/// After each statement: a new default that is a literal of a date or a timestamp gets the value that it has now, in this session.
-///
-/// So `'now'` and the time zone of later sessions change nothing, as in PostgreSQL.
-pub fn settle(before: &CatalogSnapshot, pending: &mut Pending, settings: &FormatSettings) -> SqlResult<()> {
-    for table in Vec::from_iter(pending.tables_since(before).cloned()) {
-        let mut new = TableDescriptor::clone(&table);
-        for column in &mut new.columns {
-            let mut old = before.by_id(table.id).into_iter().flat_map(|old| &old.columns);
-            let is_new = old.find(|old| old.id == column.id).is_none_or(|old| old.default != column.default);
-            let Some(text) = column.default.as_ref().filter(|text| is_new && is_time_literal(text, column)) else {
-                continue;
-            };
-            let env = Env { row: &[], params: &[], now_us: settings.now_us, settings };
-            let (value, mut shown) = (compile(text, column, &table.family.callable)?.eval(&env)?, String::new());
-            texts::format(&value, column.column_type, &FormatSettings::default(), &mut shown);
-            column.default = Some(format!("'{shown}'"));
-        }
-        if new != *table {
-            pending.put(Arc::new(new));
-        }
-    }
-    Ok(())
-}
-
-fn is_time_literal(text: &str, column: &ColumnDescriptor) -> bool {
-    let own = column.column_type.pg_type;
-    let is_own = |said: &DataType| type_names::column_type(said).is_ok_and(|said| said.pg_type == own);
-    let is_text =
-        |expr: &Expr| matches!(expr, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)));
-    matches!(own, PgType::Date | PgType::Timestamp | PgType::TimestampTz)
-        && match &expression::parsed(text) {
-            Some(Expr::Cast { expr, data_type, .. }) => is_text(expr) && is_own(data_type),
-            other => other.as_ref().is_some_and(is_text),
-        }
-}
-
-fn is_column(expr: &Expr) -> bool {
-    match expr {
-        Expr::Nested(inner) => is_column(inner),
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => true,
-        _ => false,
-    }
+/// The compiled default of the column at this position; `None` if it has none, or draws it from its sequence.
+pub fn of(table: &Table, at: usize) -> SqlResult<Option<Scalar>> {
+    type Defaults = Vec<Option<SqlResult<Scalar>>>;
+    static COMPILED: LazyLock<DescriptorCache<Defaults>> = LazyLock::new(DescriptorCache::default);
+    let compiled = |column: &ColumnDescriptor| {
+        Some(compile(column.default.as_ref().filter(|_| column.sequence.is_none())?, column, &table.family.callable))
+    };
+    COMPILED.get(table, || table.columns.iter().map(compiled).collect())[at].clone().transpose()
 }

@@ -16,7 +16,7 @@ use pg::ddl::{
     KeyClause, Like, SequenceOptions,
 };
 
-use super::{collation, type_name};
+use super::{collation, expressions::copied, type_name};
 
 /// What a new table copies from a relation.
 #[derive(Default)]
@@ -64,7 +64,7 @@ pub fn of_table(
     let columns = table.visible().map(|(_, own)| column(catalog, table, own, like)).collect::<SqlResult<_>>()?;
     let mut all = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
-        let (name, expr) = (Some(check.name.clone()), check.expr.clone());
+        let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
         all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit }));
     }
     if like.indexes {
@@ -115,7 +115,7 @@ pub fn column(
 
 fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &Like) -> SqlResult<Option<ColumnValue>> {
     if let Some(expr) = &column.generated {
-        return Ok(like.generated.then(|| ColumnValue::Generated(expr.clone())));
+        return Ok(like.generated.then(|| ColumnValue::Generated(copied(expr))));
     }
     let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
         (Some(identity), Some(sequence)) => {
@@ -136,7 +136,7 @@ fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &Like) -> S
             let name = RelationName::qualified(&sequence.schema, &sequence.name).to_string();
             Some(format!("nextval('{}'::regclass)", name.replace('\'', "''")))
         }
-        (_, None) => column.default.clone(),
+        (_, None) => column.default.as_deref().map(copied),
     };
     Ok(default.filter(|_| like.defaults).map(|text| Expression::parse(&text).map(ColumnValue::Default)).transpose()?)
 }
@@ -186,7 +186,11 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     let plain =
         table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));
     let definitions = plain.chain(table.special_indexes.iter().map(|index| index.definition.clone()));
-    definitions
-        .map(|text| Ok(CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? }))
-        .collect()
+    let statement = |text: String| {
+        let mut create = CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? };
+        let keys = create.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+        keys.chain(&mut create.predicate).for_each(|text| *text = copied(text));
+        Ok(create)
+    };
+    definitions.map(statement).collect()
 }

@@ -6,17 +6,17 @@ use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table,
     descriptor::CheckDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
-    expression,
     name::quoted,
     names,
 };
 use pg::{
-    ObjectKind,
+    ObjectKind, aliases,
+    binding::{self, TextKind},
     domains::{AlterDomain, DomainChange},
     oids::object_of,
 };
 
-use super::{Pending, alter, check, family::Place, object, validate};
+use super::{Pending, check, family::Place, object, validate};
 
 /// The type that the statement names. 42704.
 pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<&'a Object> {
@@ -36,41 +36,59 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
     })
 }
 
+/// The change of domain `id` with its new expression bound.
+fn bound(catalog: &CatalogSnapshot, id: u32, change: &DomainChange, facts: &pg::Facts) -> SqlResult<DomainChange> {
+    let mut change = change.clone();
+    let (kind, text) = match (&mut change, names::about(id, catalog)?.domain_base(id)) {
+        (DomainChange::Default(Some(text)), Some((base, type_mod))) => (TextKind::Assignment(base, type_mod), text),
+        (DomainChange::Add(_, text), Some((base, _))) => (TextKind::DomainCheck(base), text),
+        _ => return Ok(change),
+    };
+    let names = names::for_expression(text, id, catalog)?;
+    *text = names.bind_text(None, (kind, text), facts, &names)?;
+    Ok(change)
+}
+
 /// Runs the statement in `pending`. Returns its notice.
 pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let old = Arc::clone(find(&pending.catalog, alter)?);
-    let clauses =
-        match names::about(old.id, &pending.catalog)?.altered_domain(old.id, &alter.change).map_err(SqlError::from) {
-            Err(error)
-                if error.sqlstate == SqlState::UNDEFINED_OBJECT
-                    && matches!(alter.change, DomainChange::Drop(_, true)) =>
-            {
-                return Ok(Some(SqlError::notice(
-                    Severity::Notice,
-                    SqlState::SUCCESS,
-                    format!("{}, skipping", error.message),
-                )));
-            }
-            clauses => clauses?,
-        };
+    let change = bound(&pending.catalog, old.id, &alter.change, place.facts)?;
+    let clauses = match names::about(old.id, &pending.catalog)?
+        .deparsing_aliases(None)?
+        .altered_domain(old.id, &change)
+        .map_err(SqlError::from)
+    {
+        Err(error)
+            if error.sqlstate == SqlState::UNDEFINED_OBJECT && matches!(alter.change, DomainChange::Drop(_, true)) =>
+        {
+            return Ok(Some(SqlError::notice(
+                Severity::Notice,
+                SqlState::SUCCESS,
+                format!("{}, skipping", error.message),
+            )));
+        }
+        clauses => aliases::with_markers_of(clauses?, &old.statements.join("\n")),
+    };
     let create = |name: &str| format!("CREATE DOMAIN {}.{} {clauses}", quoted(&old.schema), quoted(name));
     // A trial under another name finds the errors and the dependencies.
     let id = place.gateway.new_ids(1).await?;
     let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;
     let mut names = Arc::unwrap_or_clone(names::of(parsed.text(), &pending.catalog)?);
-    let defined = names.define(&parsed, id, place.facts);
+    names.add_aliases(&clauses)?;
+    let facts = pg::Facts::without_path().with_markers(&clauses);
+    let defined = names.define(&parsed, id, &facts);
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
     super::authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    let made = defined.made.ok_or_else(unmade)?;
+    let made = names.bind_object(id, &[(parsed.text(), &facts)], &names)?.object;
     for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
-        check_rows(place, &pending.catalog, column, (&old, &alter.change)).await?;
+        check_rows(place, &pending.catalog, column, (&old, &change)).await?;
     }
     let comments = old.statements.iter().filter(|text| pg::definitions::is_comment(text)).cloned();
     pending.put_object(Arc::new(ObjectDescriptor {
         statements: std::iter::once(create(&old.name)).chain(comments).collect(),
-        path: pending.catalog.searched().path.to_vec(),
+        is_bound: true,
         version: old.version + 1,
         tables: made.tables,
         objects: made.objects,
@@ -100,10 +118,7 @@ async fn check_rows(
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let mut expr = expression::parsed(condition)
-        .ok_or_else(|| SqlError::unsupported("this condition for a domain that a column has"))?;
-    alter::rename_in(&mut expr, "value", &column.name);
-    let described = CheckDescriptor::unnamed(expr.to_string());
+    let described = CheckDescriptor::unnamed(binding::rename_column(condition, "value", &column.name)?);
     let check = check::Check::new(&catalog.saying(table, &described.expr), &described);
     let reader = place.alone.reader(place.gateway, &[table], "ALTER DOMAIN").await?;
     place.alone.guard.run(validate::check(&reader, table, &check)).await.map_err(|error| match error.sqlstate {

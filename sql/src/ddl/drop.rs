@@ -258,7 +258,7 @@ fn remove_part(pending: &mut Pending, object: &Object, part: Address) -> SqlResu
         let now = group.kept.names.without(part)?;
         for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
             match now.object(old.id) {
-                Some(left) => pending.put_object(old.remade(left, now.restated(old.id, &now)?)),
+                Some(left) => pending.put_object(old.remade(left, now.restated(old.id, &old.statements, &now)?)),
                 None => pending.drop_object(old.id),
             }
         }

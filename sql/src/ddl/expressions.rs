@@ -1,105 +1,120 @@
-//! Tables keep their defaults, checks and index keys as text. This module keeps those texts valid when a type, a function or a sequence changes.
+//! Stored definitions follow the new names of what they are [bound](pg::binding) to.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Sequence, Table, TableDescriptor, dependency,
+    CatalogSnapshot, Object, ObjectDescriptor, Sequence, TableDescriptor, dependency,
     error::{SqlError, SqlResult},
-    name::quoted,
-    system::oids,
+    names,
 };
-use pg::ObjectKind;
+use pg::{Facts, Names, binding::TextKind};
 
-use super::{Pending, foreign_key};
-use crate::row_engine::Expression;
+use super::Pending;
 
-fn moved(text: &str, old: &Object, new: (&str, &str)) -> SqlResult<String> {
-    Ok(pg::qualifiers::with_moved(text, old.kind == ObjectKind::Function, (&old.schema, &old.name), new)?)
+/// Precedes a text that is bound already. The text of a statement's expression begins with a token, so users cannot write it.
+const COPIED: &str = "/*bound*/";
+
+/// A bound text of one table, for the definition of another one. [`Pending::bind`] does not resolve it by the session's search path.
+pub fn copied(text: &str) -> String {
+    format!("{COPIED}{text}")
 }
 
-/// The expressions of a table that may name a type or a function.
-fn naming<'a>(table: &'a Table, object: &Object) -> Vec<&'a str> {
-    if !matches!(object.kind, ObjectKind::Type | ObjectKind::Function) {
-        return Vec::new();
+impl Pending {
+    /// Binds a text that the running statement gives to a table. 42501 for an object in a schema that the user may not use.
+    pub fn bind(&self, table: &TableDescriptor, kind: TextKind, text: &str) -> SqlResult<String> {
+        if let Some(text) = text.strip_prefix(COPIED) {
+            return self.catalog.bind(table, (kind, text), &Facts::without_path());
+        }
+        let bound = self.catalog.bind(table, (kind, text), &self.facts)?;
+        super::authorize::expression(&self.catalog, &bound).map(|()| bound)
     }
-    let is_named = |text: &&str| moved(text, object, (&object.schema, "?")).is_ok_and(|new| new != *text);
-    table.expressions().filter(is_named).collect()
 }
 
-/// Fails when an expression that may name the object does not compile.
-pub fn compile(table: &Table, object: &Object) -> SqlResult<()> {
-    naming(table, object).into_iter().try_for_each(|text| Expression::computed(text, table).map(drop))
+/// The definitions that may name something which has changed.
+#[derive(Default)]
+pub struct Dependents {
+    /// Ids of objects.
+    pub objects: BTreeSet<u32>,
+    /// Ids of tables.
+    pub tables: BTreeSet<u32>,
 }
 
-/// Changes the expressions of `new` that do not compile over `table`. An expression that compiles means something else.
-pub fn mend(new: &mut TableDescriptor, table: &Table, change: impl Fn(&str) -> SqlResult<String>) -> SqlResult<()> {
-    let mend = |text: &mut String| match Expression::computed(text, table) {
-        Ok(_) => Ok(false),
-        Err(_) => change(text).map(|changed| *text = changed).map(|()| true),
-    };
-    for index in &mut new.special_indexes {
-        let texts = index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate);
-        if texts.map(mend).collect::<SqlResult<Vec<bool>>>()?.contains(&true) {
-            index.definition = change(&index.definition)?;
+impl Dependents {
+    /// Those that name a table, a sequence or an object themselves.
+    pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Self {
+        let mut found = Dependents::default();
+        for id in ids {
+            found.objects.extend(catalog.users_of(id).filter(|user| user.is_bindable()).map(|user| user.id));
+            found.tables.extend(dependency::tables_using(catalog, id).map(|table| table.id));
+        }
+        found
+    }
+
+    /// Rewrites their texts from the first names to the second ones, and puts them into `pending` together with `changed`.
+    ///
+    /// 0A000 for a definition that no text can express with the new names.
+    pub fn follow(&self, pending: &mut Pending, changed: Vec<Object>, names: [&Names; 2]) -> SqlResult<()> {
+        let (catalog, mut rewritten, mut objects) = (Arc::clone(&pending.catalog), changed, Vec::new());
+        for old in self.objects.iter().filter_map(|id| catalog.object(*id)) {
+            let bound = old.bind(None, names)?;
+            let new = ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) };
+            rewritten.extend((new.statements != old.statements).then(|| Arc::new(new.clone())));
+            objects.push((new, bound));
+        }
+        pending.put_objects(rewritten);
+        for old in self.tables.iter().filter_map(|id| catalog.by_id(*id)) {
+            let new = followed(old, names)?;
+            if new != **old {
+                pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
+            }
+        }
+        // The deparser gives aliases to the columns of USING and NATURAL JOIN, and to tables whose names meet.
+        let mut doubtful = Vec::new();
+        for (new, bound) in objects {
+            if pending.catalog.check_bound(new.id, &bound).is_err() {
+                doubtful.push((new.id, new.name.clone(), bound));
+                let Ok(statements) = names[0].restated(new.id, &new.statements, names[1]) else { continue };
+                pending.put_object(Arc::new(ObjectDescriptor { statements, ..new }));
+            }
+        }
+        match doubtful.iter().find(|(id, _, bound)| pending.catalog.check_bound(*id, bound).is_err()) {
+            Some((_, name, _)) => Err(SqlError::unsupported(format!("such a change of what {name} is made of"))
+                .with_hint("Drop the object, and create it again afterwards.")),
+            None => Ok(()),
         }
     }
-    let columns = new.columns.iter_mut().flat_map(|column| column.default.iter_mut().chain(&mut column.generated));
-    let checks = new.checks.iter_mut().map(|check| &mut check.expr);
-    let partition = new.family.partition.iter_mut().map(|partition| &mut partition.constraint);
-    columns.chain(checks).chain(partition).try_for_each(|text| mend(text).map(drop))
 }
 
-/// Writes the new name of an object into the expressions that have lost it. 0A000 where that is not enough.
-pub fn follow(pending: &mut Pending, old: &Object) -> SqlResult<()> {
-    let now = pending.catalog.object(old.id).filter(|now| (&now.schema, &now.name) != (&old.schema, &old.name));
-    let Some(now) = now.cloned() else { return Ok(()) };
-    let broken: Vec<Table> = pending.catalog.tables().filter(|table| compile(table, old).is_err()).cloned().collect();
-    for table in broken {
-        let mut new = foreign_key::next(&table);
-        mend(&mut new, &table, |text| moved(text, old, (&now.schema, &now.name)))?;
-        pending.put(Arc::new(new));
-        pending.catalog.by_id(table.id).into_iter().try_for_each(|table| compile(table, &now)).map_err(|error| {
-            SqlError::unsupported(format!("such a change of what table {} names", table.name))
-                .with_detail(error.message.clone())
-        })?;
+fn followed(table: &TableDescriptor, [old, new]: [&Names; 2]) -> SqlResult<TableDescriptor> {
+    let mut followed = table.clone();
+    for (kind, text) in followed.texts_mut() {
+        *text = old.bind_text(Some(table.id), (kind, text), &Facts::without_path(), new)?;
     }
-    Ok(())
+    if let Some(partition) = &mut followed.family.partition {
+        partition.bound = new.partition_bound(table.id)?;
+    }
+    Ok(followed)
 }
 
-/// Writes the new schema and name of a sequence into the expressions and the objects that draw from it.
+/// Writes the new schema and name of a sequence into the definitions that name it.
 pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
-    let Some(now) =
-        pending.catalog.sequence(old.id).map(|now| format!("{}.{}", quoted(&now.schema), quoted(&now.name)))
-    else {
-        return Ok(());
-    };
-    let is_old = |said: &str| {
-        let (schema, name) = oids::relation_name(said);
-        name == old.name && schema.is_none_or(|schema| schema == old.schema)
-    };
-    let change = |text: &mut String| {
-        pg::qualifiers::with_named(text, |said| is_old(said).then(|| now.clone())).map(|changed| *text = changed)
-    };
-    for row in dependency::on(before, Address::relation(oids::of(old.id))) {
-        let catalog = Arc::clone(&pending.catalog);
-        match catalog.entity(row.dependent) {
-            Some(Entity::Object(object)) => {
-                let mut new = ObjectDescriptor { version: object.version + 1, ..ObjectDescriptor::clone(object) };
-                new.statements.iter_mut().try_for_each(change)?;
-                pending.put_object(Arc::new(new));
-            }
-            Some(Entity::Default(table, at)) => {
-                let mut new = foreign_key::next(table);
-                new.columns[at].default.iter_mut().try_for_each(change)?;
-                pending.put(Arc::new(new));
-            }
-            _ => {
-                return Err(SqlError::unsupported(format!(
-                    "another name for a sequence that {} uses",
-                    catalog.described(row.dependent)
-                )));
-            }
+    let Some(now) = pending.catalog.sequence(old.id) else { return Ok(()) };
+    let name = (now.schema.clone(), now.name.clone());
+    let was = names::with_dependents(old.id, before)?;
+    let is = was.altered(&pg::Altered { table: old.id, name, columns: Vec::new(), added: Vec::new() })?;
+    Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
+}
+
+/// Binds the checks and the indexes over a column again, after ALTER COLUMN TYPE. As in PostgreSQL, their calls may find other overloads.
+pub fn follow_type(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+    let (retyped, catalog) = (table.clone(), &pending.catalog);
+    let facts = Facts { schemas: Vec::new(), ..Facts::clone(&pending.facts) };
+    for (kind, text) in table.texts_mut() {
+        if kind.columns(text).contains(&retyped.columns[at].name) {
+            let anew = |_| pending.bind(&retyped, kind, &catalog.without_aliases(text));
+            *text = catalog.bind(&retyped, (kind, text), &facts).or_else(anew)?;
         }
     }
+    table.family.callable = catalog::Callable::of_table(table, catalog);
     Ok(())
 }

@@ -137,6 +137,7 @@ async fn create(
         others: Vec::new(),
         rule_of: None,
         extension: None,
+        is_bound: false,
     };
     let mut made = vec![ObjectDescriptor {
         statements: vec![format!("CREATE EXTENSION \"{name}\"")],

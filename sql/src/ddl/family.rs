@@ -216,7 +216,7 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
 fn partitioned(pending: &mut Pending, table: &Table, by: &str) -> SqlResult<Table> {
     heirs::check_all_inherited(table)?;
     let mut new = foreign_key::next(table);
-    new.family.partitioned_by = Some(by.to_owned());
+    new.family.partitioned_by = Some(pending.bind(table, pg::binding::TextKind::PartitionKey, by)?);
     new.family.partitioned_by = Some(checked_key(pending, &new)?);
     let new = Arc::new(new);
     pending.put(Arc::clone(&new));
@@ -228,7 +228,7 @@ fn checked_key(pending: &Pending, table: &TableDescriptor) -> SqlResult<String> 
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::new(table.clone()));
     let names = names::of_table(table, &catalog)?;
-    let key = names.shown(Shown::PartitionKey, oids::of(table.id), (&[], false))?;
+    let key = names.deparsing_aliases(None)?.shown(Shown::PartitionKey, oids::of(table.id), (&[], false))?;
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
 }
 

@@ -21,7 +21,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
         let column = |parent: &Table| parent.position(name).map(|at| !parent.columns[at].nullable);
         parents().any(|parent| column(parent) == Some(true))
     };
-    let key = table.family.partitioned_by.as_deref().map(|key| table.read_by(key)).unwrap_or_default();
+    let key = Vec::from_iter(table.partition_columns().iter().filter_map(|name| table.position(name)));
     let column = |verb: &str, name: &str| match table.position(name) {
         _ if inherited(name) => Err(refused(format!("cannot {verb} inherited column \"{name}\""))),
         Some(at) if verb != "rename" && key.contains(&at) => Err(refused(format!(

@@ -77,6 +77,8 @@ pub struct Pending {
     pub base_version: u64,
     /// The catalog as the transaction sees it.
     pub catalog: Arc<CatalogSnapshot>,
+    /// The search path and the settings of the running statement, by which its expressions are bound.
+    pub facts: Arc<pg::Facts>,
     /// What the commit writes.
     pub changes: Changes,
     /// Storage ids that only this transaction knows.
@@ -105,6 +107,7 @@ impl Pending {
         Pending {
             base_version: base.version,
             catalog: Arc::new(catalog),
+            facts: Arc::default(),
             changes: Changes::default(),
             unpublished: Vec::new(),
             discarded: Vec::new(),

@@ -9,9 +9,9 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     names,
 };
-use pg::{Defined, ObjectKind};
+use pg::{Defined, ObjectKind, binding::BoundObject};
 
-use super::{Pending, authorize, comment, expressions, extension};
+use super::{Pending, authorize, comment, expressions::Dependents, extension};
 use crate::{dml::special_indexes, gateway::Gateway};
 
 /// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
@@ -72,20 +72,16 @@ pub async fn define(
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
         return super::schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }
-    change_objects(pending, &defined, &names, (parsed.text(), facts))?;
-    check_apart(&pending.catalog, &defined.changed)?;
-    restate(pending, &before.users_of_renamed(&defined.changed, &names), (&before, &names))?;
-    match defined.made {
+    match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
+        // What a new object changes of others comes again with it: a rule's view, a type whose array gives its name away.
         Some(made) => {
-            pending.put_object(Arc::new(ObjectDescriptor::new(
-                id,
-                made,
-                vec![parsed.text().to_owned()],
-                facts.schemas.clone(),
-            )));
+            let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
+            let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
+            pending.put_object(new);
+            bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
         }
-        None => {}
+        None => change_objects(pending, &defined.changed, (&parsed, facts), [&before, &names])?,
     }
     check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
     Ok(defined.notices.into_iter().map(notice).filter(|notice| !notice.message.is_empty()).collect())
@@ -102,30 +98,51 @@ fn restore_public(pending: &mut Pending) {
     gone.into_iter().for_each(|gone| pending.drop_object(gone));
 }
 
-/// Keeps what a statement has changed of objects.
+/// An object with one more statement, which has led from the first names to the second ones.
+fn with_statement(
+    object: ObjectDescriptor,
+    (text, facts): (&str, &pg::Facts),
+    names: [&pg::Names; 2],
+) -> SqlResult<(Object, Option<BoundObject>)> {
+    if object.is_bindable() {
+        let bound = object.bind(Some((text, facts)), names)?;
+        return Ok((Arc::new(object.with_bound(&bound)), Some(bound)));
+    }
+    let now = names[1].object(object.id).ok_or_else(|| SqlError::internal("a changed object has gone"))?;
+    let statements = match object.kind {
+        ObjectKind::Operator => names[1].operators_of(object.id)?,
+        _ => [&object.statements[..], &[text.to_owned()]].concat(),
+    };
+    let remade = Arc::unwrap_or_clone(object.remade(now, statements));
+    Ok((Arc::new(ObjectDescriptor { version: object.version, ..remade }), None))
+}
+
+/// Keeps what a statement has changed of objects. What names them follows.
 fn change_objects(
     pending: &mut Pending,
-    defined: &Defined,
-    names: &pg::Names,
-    (text, facts): (&str, &pg::Facts),
+    changed: &[u32],
+    (parsed, facts): (&pg::Parsed, &pg::Facts),
+    names: [&pg::Names; 2],
 ) -> SqlResult<()> {
-    // What a new object changes of others comes again with it: a rule's view, a type whose array gives its name away.
-    for changed in defined.changed.iter().filter(|_| defined.made.is_none()) {
-        let Some(old) = pending.catalog.object(*changed).cloned() else { continue };
-        let Some(now) = names.object(*changed) else { continue };
-        let is_anew = is_replacing(text);
-        let statements = match old.kind {
-            // Another operator may have come under its name, and each may go alone.
-            ObjectKind::Operator => names.operators_of(old.id)?,
-            _ if is_anew => vec![text.to_owned()],
-            _ => [old.statements.clone(), vec![text.to_owned()]].concat(),
-        };
-        let path = if is_anew { facts.schemas.clone() } else { old.path.clone() };
-        pending
-            .put_object(Arc::new(ObjectDescriptor { path, ..ObjectDescriptor::clone(&old.remade(now, statements)) }));
-        expressions::follow(pending, &old)?;
+    let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
+    for old in changed.iter().filter(|id| names[1].object(**id).is_some()).filter_map(|id| catalog.object(*id)) {
+        let mut next = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
+        if parsed.replaces() {
+            (next.statements, next.path) = (Vec::new(), facts.schemas.clone());
+        }
+        let (new, bound) = with_statement(next, (parsed.text(), facts), names)?;
+        objects.push(new);
+        bindings.extend(bound.map(|bound| (old.id, bound)));
     }
-    Ok(())
+    let mut trial = CatalogSnapshot::clone(&catalog);
+    objects.iter().for_each(|new| trial.put_object(Arc::clone(new)));
+    check_apart(&trial, changed)?;
+    let has_new_names = |id: &u32| parsed.renames() || names[0].columns_of_view(*id) != names[1].columns_of_view(*id);
+    let mut dependents =
+        Dependents::of(&catalog, names::with_users(changed.iter().copied().filter(has_new_names), &catalog));
+    dependents.objects.retain(|id| !changed.contains(id));
+    dependents.follow(pending, objects, names)?;
+    bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
 }
 
 /// The schema that a statement has renamed, and its new name.
@@ -156,11 +173,6 @@ pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> 
         }
     }
     Ok(())
-}
-
-fn is_replacing(text: &str) -> bool {
-    let mut words = text.split_whitespace().map(str::to_ascii_uppercase);
-    words.next().as_deref() == Some("CREATE") && words.next().as_deref() == Some("OR")
 }
 
 pub(super) fn notice(error: pg::Error) -> SqlError {
@@ -197,7 +209,10 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     for table in pending.tables_since(before).filter(is_other) {
         changed.insert(table.id);
         special_indexes::of(table).iter().try_for_each(|index| index.check())?;
-        if table.columns.iter().any(|column| column.generated.is_some() || column.drawing_default().is_some()) {
+        if table.columns.iter().any(|column| column.generated.is_some())
+            || table.family.callable.has_session_default()
+            || !table.family.callable.is_empty()
+        {
             names::of_table(table, catalog)?;
         }
     }
@@ -227,17 +242,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     })
 }
 
-/// Writes the statements of objects anew: names that they say have changed from the first ones to the second ones.
-fn restate(pending: &mut Pending, objects: &[u32], (before, now): (&pg::Names, &pg::Names)) -> SqlResult<()> {
-    for object in objects.iter().filter_map(|id| pending.catalog.object(*id).cloned()).collect::<Vec<_>>() {
-        let statements = before.restated(object.id, now)?;
-        let version = object.version + 1;
-        pending.put_object(Arc::new(ObjectDescriptor { statements, version, ..(*object).clone() }));
-    }
-    Ok(())
-}
-
-/// Objects that are made of a table follow it after a change of its names or columns. What was written as `*` means the columns that there
+/// A table's expressions, and the objects that are made of it, follow it after a change of its names or columns. What was written as `*` means the columns that there
 /// were.
 pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
@@ -245,13 +250,14 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     if (&now.schema, &now.name) == (&before.schema, &before.name) && columns(&now) == columns(before) {
         return Ok(());
     }
-    let made: Vec<Object> = pending
-        .catalog
-        .users_of(before.id)
-        .filter(|object| object.kind != ObjectKind::Note && object.tables.contains(&before.id))
-        .cloned()
-        .collect();
-    if made.is_empty() {
+    let mut earlier = CatalogSnapshot::clone(&pending.catalog);
+    earlier.put(Arc::clone(before));
+    let mut dependents = Dependents::of(&earlier, [before.id]);
+    dependents.tables.extend(before.expressions().next().map(|_| before.id));
+    if now.columns.len() > before.columns.len() {
+        dependents.tables.clear();
+    }
+    if dependents.objects.is_empty() && dependents.tables.is_empty() {
         return Ok(());
     }
     let name_now = |id: u32| now.columns.iter().find(|column| column.id == id).map(|column| column.name.clone());
@@ -265,22 +271,11 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
             .map(|(_, new)| new.name.clone())
             .collect(),
     };
-    let mut earlier = CatalogSnapshot::clone(&pending.catalog);
-    earlier.put(Arc::clone(before));
-    let was = names::around(before, &earlier)?;
-    let is = was.altered(&altered)?;
-    // Of columns that are new only a view's `*` knows.
-    let named = |table: &Table| (table.schema.clone(), table.name.clone(), columns(table));
-    let mut known = named(&now);
-    known.2.truncate(altered.columns.len());
-    let adds = known == named(before);
-    let made =
-        made.into_iter().filter(|object| !adds || matches!(object.kind, ObjectKind::View | ObjectKind::Condition));
-    restate(pending, &Vec::from_iter(made.map(|object| object.id)), (&was, &is))?;
-    if altered.added.is_empty() { Ok(()) } else { check_same_columns(&earlier, &pending.catalog, [before.id].into()) }
+    let was = names::with_dependents(before.id, &earlier)?;
+    dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
 }
 
-/// 0A000 when a view reads other columns since its tables have got or lost some. A list of aliases names columns by their places.
+/// 0A000 when a view reads other columns since its tables have lost some. A list of aliases names columns by their places.
 pub fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
     let views = tables.iter().flat_map(|id| now.users_of(*id));
     let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));

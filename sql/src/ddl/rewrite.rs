@@ -31,6 +31,7 @@ use crate::{
         target::{Change, contains_null},
     },
     gateway::Gateway,
+    row_engine::{Draws, Expression},
     scalar::{Env, Scalar},
     session::Backend,
     table_locks::{Ask, TableLocks},
@@ -53,10 +54,21 @@ pub enum Source {
     Mapped(usize, Mapping),
     /// An expression over the old row.
     Computed(Scalar),
+    /// A volatile expression without columns, and the sequences that it may draw from.
+    Volatile(Arc<Expression>, Vec<Sequence>),
     /// The next value of a sequence.
     Drawn(Sequence),
     /// A new row id.
     RowId,
+}
+
+impl Source {
+    /// For an expression and its bound text. 42501 for a sequence that the user may not draw from.
+    pub fn volatile(catalog: &catalog::CatalogSnapshot, expression: Expression, text: &str) -> SqlResult<Self> {
+        let sequences = catalog.callable(std::iter::once(text)).sequences().to_vec();
+        sequences.iter().try_for_each(|own| catalog.check_sequence(own, catalog::access::SequenceUse::Next(&[])))?;
+        Ok(Source::Volatile(Arc::new(expression), sequences))
+    }
 }
 
 /// Makes a new value of an old value.
@@ -260,7 +272,26 @@ impl<'a> Copier<'a> {
             Source::Computed(scalar) => {
                 scalar.eval(&Env { row, params: &[], now_us: self.settings.now_us, settings: &self.settings })
             }
-            Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
+            Source::Drawn(_) | Source::Volatile(..) | Source::RowId => {
+                Err(SqlError::internal("a drawn value was to be computed"))
+            }
+        }
+    }
+
+    /// Evaluates an expression again after each value that it wants of a sequence.
+    async fn volatile(&self, expression: &Expression, sequences: &[Sequence]) -> SqlResult<Datum> {
+        const MAX_DRAWS: usize = 64;
+        let (env, mut values) =
+            (Env { row: &[], params: &[], now_us: self.settings.now_us, settings: &self.settings }, Vec::new());
+        loop {
+            let draws = Arc::new(parking_lot::Mutex::new(Draws { values: values.clone(), wanted: None }));
+            let result = expression.eval_drawing(&env, Some(Arc::clone(&draws)));
+            let wanted = draws.lock().wanted.take().filter(|_| values.len() < MAX_DRAWS);
+            let is_wanted = |own: &&Sequence| {
+                wanted.as_ref().is_some_and(|(schema, name)| (schema, name) == (&own.schema, &own.name))
+            };
+            let Some(sequence) = sequences.iter().find(is_wanted) else { return result };
+            values = [self.backend.sequences.next(sequence, 1).await?, values].concat();
         }
     }
 
@@ -270,6 +301,7 @@ impl<'a> Copier<'a> {
         for (at, source) in self.sources.iter().enumerate() {
             made.push(match source {
                 Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
+                Source::Volatile(expression, sequences) => self.volatile(expression, sequences).await?,
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.computed(source, &row)?,
             });

@@ -45,7 +45,7 @@ pub fn rename(pending: &mut Pending, schema: &Object, new: &str) -> SqlResult<()
     let mut tables = Vec::new();
     for known in before.tables() {
         let mut now = TableDescriptor { schema: name(&known.schema), ..TableDescriptor::clone(known) };
-        texts(&mut now).try_for_each(|said| text(said).map(|changed| *said = changed))?;
+        now.texts_mut().into_iter().try_for_each(|(_, said)| text(said).map(|changed| *said = changed))?;
         if now.schema != known.schema || !now.expressions().eq(known.expressions()) {
             pending.put(Arc::new(TableDescriptor { version: known.version + 1, ..now }));
             tables.push(known.id);
@@ -60,15 +60,4 @@ pub fn rename(pending: &mut Pending, schema: &Object, new: &str) -> SqlResult<()
         .filter_map(|id| now.by_id(*id))
         .try_for_each(|table| names::of_table(table, now).map(drop))
         .map_err(lost)
-}
-
-/// All SQL that a table keeps.
-fn texts(table: &mut TableDescriptor) -> impl Iterator<Item = &mut String> {
-    let columns = table.columns.iter_mut().flat_map(|column| column.default.iter_mut().chain(&mut column.generated));
-    let indexes = table.special_indexes.iter_mut().flat_map(|index| {
-        index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate).chain([&mut index.definition])
-    });
-    let partition = table.family.partition.iter_mut().flat_map(|own| [&mut own.bound, &mut own.constraint]);
-    let checks = table.checks.iter_mut().map(|check| &mut check.expr);
-    columns.chain(indexes).chain(partition).chain(checks).chain(&mut table.family.partitioned_by)
 }

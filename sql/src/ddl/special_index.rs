@@ -178,6 +178,12 @@ pub async fn create(
     (create, id): (&CreateIndex, u32),
     alone: &Alone,
 ) -> SqlResult<Option<SqlError>> {
+    let mut bound = create.clone();
+    let keys = bound.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+    for text in keys.chain(&mut bound.predicate) {
+        *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
+    }
+    let create = &bound;
     let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
     let calling = Arc::new(pending.catalog.saying(table, &special.definition));
     let codec = IndexCodec::special(&calling, &special);

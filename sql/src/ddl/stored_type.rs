@@ -16,12 +16,11 @@ use catalog::{
 use pg::{ObjectKind, oids::object_of};
 
 use super::{
-    Pending, domain, expressions,
+    Pending, domain,
     family::Place,
     foreign_key,
     rewrite::{Rewrite, Source, rewrite},
 };
-use crate::row_engine::Expression;
 
 /// Such a statement.
 #[derive(Clone, Debug)]
@@ -58,7 +57,7 @@ impl AlterStoredType {
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).collect()
     }
 
-    /// Rewrites the tables after the type has changed. 0A000 for values within ranges, and in the bounds of partitions.
+    /// Rewrites the tables after the type has changed. 0A000 for values within ranges, and for attributes in the keys of partitions.
     pub async fn follow(&self, place: Place<'_>, pending: &mut Pending, before: &CatalogSnapshot) -> SqlResult<()> {
         let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
             return Ok(());
@@ -74,14 +73,21 @@ impl AlterStoredType {
                 Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
             }
         };
+        // A constant of the type may have lost its meaning.
+        for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
+            for (kind, text) in foreign_key::next(table).texts_mut() {
+                pending.catalog.bind(table, (kind, text), &pg::Facts::without_path())?;
+            }
+        }
         let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
-        domain::columns(before, changed.id)
+        let catalog = Arc::clone(&pending.catalog);
+        domain::columns(&catalog, changed.id)
             .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
         let values = Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) };
         for (table, columns) in tables.into_values() {
             rewrite(place.gateway, pending, table, values.rewritten(table, &columns)?, place.alone).await?;
         }
-        pending.catalog.tables().try_for_each(|table| expressions::compile(table, changed))
+        Ok(())
     }
 }
 
@@ -95,19 +101,13 @@ struct Values {
 
 impl Values {
     fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
-        let (mut new, mut sources) =
+        let (new, mut sources) =
             (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
-        let literals = match &self.change {
-            Change::Label(labels) => Some(labels.each_ref().map(|label| format!("'{}'", label.replace('\'', "''")))),
-            Change::Attributes(_) => None,
-        };
-        let with_label =
-            |text: &str| literals.as_ref().map_or_else(|| text.to_owned(), |[old, new]| text.replace(old, new));
         let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
         for at in columns {
-            let column = &mut new.columns[*at];
+            let column = &new.columns[*at];
             let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
-            if with_label(bound) != bound || (literals.is_none() && table.read_by(bound).contains(at)) {
+            if matches!(self.change, Change::Attributes(_)) && table.read_by(bound).contains(at) {
                 return Err(SqlError::unsupported(format!(
                     "this change of the partition key \"{}.{}\"",
                     table.name, column.name
@@ -118,19 +118,7 @@ impl Values {
                 other => Ok(other.clone()),
             };
             sources[*at] = Source::Mapped(*at, Arc::new(mapped));
-            if let Some(text) = column.default.as_deref().map(with_label) {
-                Expression::default(&text, column, &table.family.callable)?;
-                column.default = Some(text);
-            }
         }
-        // An expression that still compiles means a text, or the label of another type.
-        expressions::mend(&mut new, table, |text| Ok(with_label(text)))?;
-        let may_break = |text: &&str| match &self.change {
-            Change::Label([old, _]) => text.contains(old),
-            Change::Attributes(_) => table.read_by(text).iter().any(|at| columns.contains(at)),
-        };
-        let texts = new.expressions().filter(may_break).filter(|text| !text.contains("nextval("));
-        texts.map(|text| Expression::computed(text, &new)).try_for_each(|compiled| compiled.map(drop))?;
         Ok(Rewrite { new, sources, checks: Vec::new(), what: "ALTER TYPE" })
     }
 

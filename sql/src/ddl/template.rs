@@ -72,6 +72,7 @@ impl Renumbering {
     fn object(&self, mut object: ObjectDescriptor) -> ObjectDescriptor {
         self.renumber(object.tables.iter_mut().chain(&mut object.objects).chain(&mut object.rule_of));
         self.renumber(object.extension.iter_mut().chain([&mut object.id]));
+        object.statements.iter_mut().for_each(|text| *text = pg::aliases::renumber(text, |id| self.id(id)));
         if let (ObjectKind::Note, [class, oid, column, _]) = (object.kind, &mut object.others[..]) {
             *oid = self.oid_in(oid);
             object.name = format!("{class}_{oid}_{column}");
@@ -98,6 +99,7 @@ impl Renumbering {
         self.renumber(table.indexes.iter_mut().map(|index| &mut index.id));
         self.renumber(table.checks.iter_mut().map(|check| &mut check.id));
         self.renumber(table.foreign_keys.iter_mut().flat_map(|key| [&mut key.id, &mut key.parent, &mut key.index]));
+        table.texts_mut().into_iter().for_each(|(_, text)| *text = pg::aliases::renumber(text, |id| self.id(id)));
         let family = &mut table.family;
         self.renumber(family.referrers.iter_mut().chain(&mut family.parents).chain(&mut family.children));
         for topic in [Topic::Parameters, Topic::OperatorClasses, Topic::LocalCheck] {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     Table, TableDescriptor,
-    descriptor::{CheckDescriptor, PRIMARY_INDEX},
+    descriptor::PRIMARY_INDEX,
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
     planted::Plant,
@@ -55,11 +55,7 @@ impl Target {
     pub fn new(table: Table) -> Self {
         let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
-        let checks = table.checks.iter().map(|check| Check::new(&table, check)).collect();
-        let partition = table.family.partition.as_ref().map(|partition| {
-            let check = CheckDescriptor::unnamed(partition.constraint.clone());
-            Check::new(&table, &check)
-        });
+        let (checks, partition) = Check::of(&table);
         Target { codec: TableCodec::new(&table), indexes, checks, partition, table }
     }
 

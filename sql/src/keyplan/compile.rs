@@ -284,12 +284,11 @@ pub fn check_insert(insert: &Insert) -> SqlResult<()> {
     if foreign { Err(SqlError::syntax("syntax error in INSERT")) } else { Ok(()) }
 }
 
-/// The column's DEFAULT; NULL when it has none.
+/// The column's DEFAULT; NULL when it has none. 0A000 for a column with a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
-    let column = &table.columns[at];
-    match &column.default {
-        None => Ok(Scalar::Literal(Datum::Null)),
-        Some(text) => crate::ddl::default::compile(text, column, &table.family.callable),
+    match (crate::ddl::default::of(table, at)?, &table.columns[at].default) {
+        (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
+        (scalar, _) => Ok(scalar.unwrap_or(Scalar::Literal(Datum::Null))),
     }
 }
 

@@ -7,16 +7,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
     names::{self, new_column},
-    types::{ColumnType, Datum, PgType, values},
+    types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
-use pg::{Names, NewColumn, NoHost, Statement};
+use parking_lot::Mutex;
+use pg::{Names, Statement, host::ExpressionHost};
 
 use crate::{memory, scalar::Env};
 
-/// The table that a DEFAULT is inserted into to be computed.
-const ONE_COLUMN: &str = "d";
-
-/// The same for one that reads a table: no table of a user is called so.
+/// The table that a value is inserted into to be assigned. No table of a user is called so.
 const ASSIGNED: &str = "assigned to";
 
 /// No table of a user has this id.
@@ -28,6 +26,44 @@ pub struct Expression {
     /// The table whose row it reads, with the positions and types of its columns.
     reads: Option<(u32, Vec<(usize, ColumnType)>)>,
     gives: ColumnType,
+    /// The search path of the bodies of its functions.
+    body_path: Vec<String>,
+    /// Those of the one statement that computes it.
+    facts: Option<Arc<pg::Facts>>,
+}
+
+/// Values of sequences for one evaluation. The expression cannot wait for a value, so it fails and says which one it wants.
+#[derive(Default)]
+pub struct Draws {
+    /// What the calls of `nextval` give, the last call's first.
+    pub values: Vec<i64>,
+    /// The schema and the name of the sequence of the first call without a value.
+    pub wanted: Option<(String, String)>,
+}
+
+struct Host {
+    settings: FormatSettings,
+    draws: Option<Arc<Mutex<Draws>>>,
+}
+
+impl ExpressionHost for Host {
+    fn draw(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
+        if let Some(mut draws) = self.draws.as_ref().map(|draws| draws.lock()) {
+            match draws.values.pop() {
+                Some(value) => return Ok(value),
+                None => draws.wanted = Some((schema.to_owned(), sequence.to_owned())),
+            }
+        }
+        pg::NoHost.draw(schema, sequence)
+    }
+
+    fn setting(&self, name: &str) -> pg::Result<Option<String>> {
+        match name.to_ascii_lowercase().as_str() {
+            "timezone" => Ok(Some(self.settings.time_zone.name().to_owned())),
+            name if name.contains('.') => Ok(self.settings.extensions.get(name).cloned()),
+            name => pg::NoHost.setting(name),
+        }
+    }
 }
 
 impl fmt::Debug for Expression {
@@ -36,77 +72,86 @@ impl fmt::Debug for Expression {
     }
 }
 
-fn analysed(sql: &str, names: Names, callable: &Callable) -> SqlResult<Statement> {
+/// Analyses a statement around a bound expression.
+fn analysed(sql: &str, mut names: Names) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-    let names = Arc::new(names);
-    let analyse = |schemas| {
-        Statement::new(&parsed, Arc::clone(&names), &[], false, &pg::Facts { schemas, ..pg::Facts::default() })
-    };
-    Ok(Names::searching(names.schemas(), callable.schema(), analyse)?)
+    names.add_aliases(sql)?;
+    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &pg::Facts::without_path().with_markers(sql))?)
+}
+
+fn select(text: &str, table: &TableDescriptor) -> String {
+    format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name))
+}
+
+fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
+    let (oid, type_mod) = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
+    let pg_type = PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
+    Ok(ColumnType { pg_type, type_mod })
 }
 
 impl Expression {
+    /// `query` gives one value, of the row of `table`. It is assigned to `column`.
+    fn new(
+        query: String,
+        callable: &Callable,
+        table: Option<&TableDescriptor>,
+        column: Option<&ColumnDescriptor>,
+    ) -> SqlResult<Self> {
+        let (mut names, mut sql) = (callable.names()?, query);
+        if let Some(table) = table {
+            let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
+            names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
+        }
+        if let Some(column) = column {
+            names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
+            sql = format!("INSERT INTO public.{} {sql}", quoted(ASSIGNED));
+        }
+        callable.add_relations(&mut names)?;
+        let statement = analysed(&sql, names)?;
+        let gives = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
+        let reads = table.map(|table| {
+            (pg::oids::oid_of(table.id), table.visible().map(|(at, column)| (at, column.column_type)).collect())
+        });
+        Ok(Expression { statement, reads, gives, body_path: callable.body_path(), facts: None })
+    }
+
     /// A column's DEFAULT: the value that its assignment makes.
     pub fn default(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Self> {
-        let mut names = callable.names()?;
-        names.add_table(0, ("public", ONE_COLUMN), &[new_column(column)], &[])?;
-        let sql = format!("INSERT INTO {ONE_COLUMN} ({}) VALUES ({text})", quoted(&column.name));
-        let statement = analysed(&sql, names, callable).map_err(|error| match error.sqlstate {
+        Self::new(format!("VALUES ({text})"), callable, None, Some(column)).map_err(|error| match error.sqlstate {
             SqlState::DATATYPE_MISMATCH => {
                 let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
                 SqlError::new(error.sqlstate, message).with_hint("You will need to rewrite or cast the expression.")
             }
             _ => error,
-        })?;
-        Ok(Expression { statement, reads: None, gives: column.column_type })
+        })
     }
 
-    /// A CHECK over a table's rows.
+    /// A CHECK over a table's rows. 42804 for an expression that is no condition.
     pub fn check(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        let mut names = table.family.callable.names()?;
-        let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
-        names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-        let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-        let statement = analysed(&sql, names, &table.family.callable)?;
-        let gives = statement.columns().first().map_or(0, |column| column.oid);
-        if gives != pg::oid::BOOL {
-            let message = format!("argument of CHECK must be type boolean, not type {}", pg::types::shown(gives));
+        let expression = Self::computed(text, table)?;
+        if expression.gives.pg_type != PgType::Bool {
+            let message =
+                format!("argument of CHECK must be type boolean, not type {}", expression.gives.pg_type.sql_name());
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
         }
-        let oid = statement.relations().into_iter().next();
-        let columns = table.visible().map(|(at, column)| (at, column.column_type)).collect();
-        Ok(Expression { statement, reads: oid.map(|oid| (oid, columns)), gives: PgType::Bool.plain() })
+        Ok(expression)
     }
 
     /// A value made of a table's row, of whatever type it is.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        let mut names = table.family.callable.names()?;
-        let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
-        names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-        let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-        let statement = analysed(&sql, names, &table.family.callable)?;
-        let gives = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
-        let pg_type = PgType::from_oid(gives.0).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
-        let oid = statement.relations().into_iter().next();
-        let columns = table.visible().map(|(at, column)| (at, column.column_type)).collect();
-        let reads = oid.map(|oid| (oid, columns));
-        Ok(Expression { statement, reads, gives: ColumnType { pg_type, type_mod: gives.1 } })
+        Self::new(select(text, table), &table.family.callable, Some(table), None)
     }
 
     /// The type of an expression over a table's rows that may call functions of users, and whether a function in it is not IMMUTABLE.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
-        let sql = format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name));
-        let parsed = pg::parse(&sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-        let statement = Statement::new(
-            &parsed,
-            names::of(&sql, catalog)?,
-            &[],
-            false,
-            &pg::Facts { schemas: catalog.searched().path.to_vec(), ..pg::Facts::default() },
-        )?;
-        let gives = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
-        let pg_type = PgType::from_oid(gives.0).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
-        Ok((ColumnType { pg_type, type_mod: gives.1 }, statement.is_mutable()))
+        let sql = select(text, table);
+        let statement = analysed(&sql, Arc::unwrap_or_clone(names::of(&sql, catalog)?))?;
+        Ok((result_type(&statement)?, statement.is_mutable()))
+    }
+
+    /// The same for one statement, whose search path, database and privileges count.
+    pub fn for_statement(self, facts: &Arc<pg::Facts>) -> Self {
+        Expression { facts: Some(Arc::clone(facts)), ..self }
     }
 
     /// The type of its values.
@@ -116,17 +161,7 @@ impl Expression {
 
     /// A value made of a table's row, as an assignment to `column` makes it fit. 42804 when none does.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
-        let mut names = table.family.callable.names()?;
-        let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
-        names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-        names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
-        let (schema, name) = (quoted(&table.schema), quoted(&table.name));
-        let sql = format!("INSERT INTO public.{} SELECT ({text}) FROM {schema}.{name}", quoted(ASSIGNED));
-        let statement = analysed(&sql, names, &table.family.callable)?;
-        let written = statement.write().map(|write| write.table);
-        let oid = statement.relations().into_iter().find(|oid| Some(*oid) != written);
-        let columns = table.visible().map(|(at, column)| (at, column.column_type)).collect();
-        Ok(Expression { statement, reads: oid.map(|oid| (oid, columns)), gives: column.column_type })
+        Self::new(select(text, table), &table.family.callable, Some(table), Some(column))
     }
 
     /// The expression as the key or the predicate of an index. `None` unless it is immutable.
@@ -151,10 +186,15 @@ impl Expression {
 
     /// Its value.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<Datum> {
-        // Functions look for others wherever they are: no session's search path is known.
-        let facts = values::facts(env.settings, env.now_us);
-        let facts = pg::Facts { schemas: self.statement.names().schemas(), ..facts };
-        let run = pg::Run { parameters: Vec::new(), facts, host: Box::new(NoHost), written: Vec::new() };
+        self.eval_drawing(env, None)
+    }
+
+    /// The same for an expression that may call `nextval`.
+    pub fn eval_drawing(&self, env: &Env<'_>, draws: Option<Arc<Mutex<Draws>>>) -> SqlResult<Datum> {
+        let of_env = || pg::Facts { schemas: self.body_path.clone(), ..values::facts(env.settings, env.now_us) };
+        let facts = self.facts.as_deref().map_or_else(of_env, pg::Facts::clone);
+        let host = Box::new(Host { settings: env.settings.clone(), draws });
+        let run = pg::Run { parameters: Vec::new(), facts, host, written: Vec::new() };
         let mut tables = HashMap::new();
         if let Some((oid, columns)) = &self.reads {
             let row = columns.iter().map(|(at, column_type)| values::value(&env.row[*at], *column_type));

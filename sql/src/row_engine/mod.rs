@@ -41,7 +41,7 @@ mod triggers;
 mod write;
 
 pub use columns::{Around, Given, by_columns, explained};
-pub use expression::Expression;
+pub use expression::{Draws, Expression};
 pub use host::{Ask, Caller, Reply, Within};
 pub use plan::{RowChange, RowPlan};
 pub use read::explained_rows;

@@ -383,8 +383,7 @@ impl RowChange {
     /// It sets columns by which partitions are told apart.
     pub fn moves_rows(&self) -> bool {
         let keys = self.members.iter().filter_map(|(_, member)| member.family.partition.as_ref());
-        let keys = keys.filter_map(|partition| expression::parsed(&partition.constraint));
-        let keys: BTreeSet<String> = keys.flat_map(|condition| expression::columns_of(&condition)).collect();
+        let keys: BTreeSet<String> = keys.flat_map(|partition| expression::columns_of(&partition.constraint)).collect();
         self.assigned.iter().any(|at| keys.contains(&self.table.columns[*at].name))
     }
 

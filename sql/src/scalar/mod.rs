@@ -10,9 +10,11 @@
 
 mod compile;
 mod function;
+mod stored;
 
 pub use compile::{Compiler, ParamTypes, Refusal, Typed, assignment};
 pub use function::Function;
+pub use stored::stored;
 
 use std::sync::{Arc, LazyLock};
 

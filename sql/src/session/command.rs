@@ -541,6 +541,7 @@ impl Session {
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
         let searched = self.searched(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
+        pending.facts = Arc::new(self.facts());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         let applied = self.apply(&mut pending, statement, &alone).boxed().await;
@@ -552,9 +553,7 @@ impl Session {
         })?;
         owner::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
-        ddl::default::settle(&before, &mut pending, &alone.settings)?;
         comment::settle(&before, &mut pending);
-        authorize::defaults(&before, &pending)?;
         self.keep_changes(&before, pending, tag)?;
         if alone.late_lock.is_some() {
             // A change that copies no rows has not taken the lock yet.

@@ -107,8 +107,8 @@ impl Session {
             let at = moment.resolve(client.timestamp().await?, &settings)?;
             let txn = client.begin_near(at);
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
-            let past =
-                if is_known { None } else { Some(Arc::new(store::load_past(&txn).await?.of_database(database))) };
+            let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
+            let past = past.map(|past| Arc::new(past.upgrade(&pg::Facts::default()).applied_to(&past)));
             // Types that are dropped by now become known. The others keep their present form.
             if let Some(past) = &past {
                 [past, &catalog].into_iter().for_each(|catalog| catalog::learned::learn(catalog));

@@ -21,7 +21,7 @@ use pg::{
     oids::{object_of, table_of},
 };
 
-use crate::{Address, CatalogSnapshot, Entity, Object, Sequence, Table, system::oids};
+use crate::{Address, CatalogSnapshot, Entity, Sequence, Table, name::quoted, system::oids};
 
 /// The dependencies of the tables, sequences and objects with these ids, and of their parts.
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
@@ -110,9 +110,9 @@ impl<'a> Graph<'a> {
         let mut ids = match catalog.entity(address) {
             None => return,
             Some(Entity::Schema(name)) => catalog.members_of(name),
-            Some(Entity::Sequence(sequence)) => self.around(sequence.id, &sequence.name),
-            Some(Entity::Object(object)) => self.around(object.id, &object.name),
-            Some(part) => part.table().map(|table| self.around(table.id, &table.name)).unwrap_or_default(),
+            Some(Entity::Sequence(sequence)) => self.around(sequence.id),
+            Some(Entity::Object(object)) => self.around(object.id),
+            Some(part) => part.table().map(|table| self.around(table.id)).unwrap_or_default(),
         };
         if address.class == PG_EXTENSION {
             let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
@@ -126,44 +126,39 @@ impl<'a> Graph<'a> {
     }
 
     /// A descriptor's id, and the ids of those that may depend on it. Empty after the first call.
-    fn around(&mut self, id: u32, name: &str) -> Vec<u32> {
+    fn around(&mut self, id: u32) -> Vec<u32> {
         if !self.searched.insert(id) {
             return Vec::new();
         }
         let catalog = self.catalog;
-        let operator = catalog.object(id).filter(|object| object.kind == ObjectKind::Operator);
-        // The descriptor of an operator's user has the function behind the operator.
-        let used = operator.into_iter().flat_map(|operator| &operator.objects).chain([&id]);
-        let mut ids = Vec::from_iter(used.flat_map(|id| catalog.users_of(*id)).map(|user| user.id).chain([id]));
+        let mut ids = Vec::from_iter(catalog.users_of(id).map(|user| user.id).chain([id]));
         if let Some(table) = catalog.by_id(id) {
             let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == id));
             ids.extend(
                 table.family.referrers.iter().chain(&table.family.children).copied().chain(owned.map(|own| own.id)),
             );
         }
-        ids.extend(catalog.tables().filter(|table| may_use(catalog, table, id, name)).map(|table| table.id));
+        ids.extend(tables_using(catalog, id).map(|table| table.id));
         ids
     }
 }
 
-/// A table's columns or expressions may use the descriptor with this id and name.
-fn may_use(catalog: &CatalogSnapshot, table: &Table, id: u32, name: &str) -> bool {
-    let is_typed = table.columns.iter().any(|column| {
-        let oid = column.column_type.pg_type.oid();
-        column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
-    });
-    let has = |text: &str, word: &str| {
-        text.as_bytes().windows(word.len().max(1)).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
-    };
-    let mut texts = table.expressions().chain(table.special_indexes.iter().map(|index| index.definition.as_str()));
-    is_typed
-        || match catalog.object(id).map(|object: &Object| object.kind) {
-            Some(ObjectKind::Function | ObjectKind::Operator) => {
-                table.family.callable.objects().iter().any(|own| own.id == id)
-            }
-            None | Some(ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass) => {
-                texts.any(|text| has(text, name))
-            }
-            Some(_) => false,
-        }
+/// The tables whose columns or expressions may use the table, sequence or object with this id.
+pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = &Table> {
+    // A bound text names a type or an operator class with its schema.
+    let is_named = |kind| matches!(kind, ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass);
+    let object = catalog.object(id).filter(|object| is_named(object.kind));
+    let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));
+    let names = names.chain(catalog.by_id(id).map(|table| &table.name));
+    let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
+    catalog.tables().filter(move |table| {
+        let is_typed = table.columns.iter().any(|column| {
+            let oid = column.column_type.pg_type.oid();
+            column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
+        });
+        let mut texts = table.expressions().chain(table.special_indexes.iter().map(|index| index.definition.as_str()));
+        is_typed
+            || table.family.callable.named().contains(&id)
+            || texts.any(|text| names.iter().any(|name| text.contains(name)))
+    })
 }

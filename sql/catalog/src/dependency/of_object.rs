@@ -5,11 +5,11 @@ use pg::{
     DependencyKind::{Extension, Internal, Normal},
     Names, ObjectKind,
     dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_REWRITE},
-    oids::{id_of, object_of},
+    oids::{id_of, object_of, table_of},
 };
 
 use super::{Rows, is_droppable, schema_address};
-use crate::{Address, CatalogSnapshot, Object, callable::may_call, names, system::oids};
+use crate::{Address, CatalogSnapshot, Object, names, system::oids};
 
 pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
     let mut made = Vec::new();
@@ -44,9 +44,33 @@ fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
+/// What rupg records of an object, and what its statements name besides: written tables and columns, operators, types of rows.
+fn recorded_and_named(object: &Object, names: &Names) -> Vec<Dependency> {
+    let mut rows = names.dependencies(object.id);
+    let is_recorded =
+        |id: &u32| rows.iter().any(|row| object_of(row.referenced.oid).or(table_of(row.referenced.oid)) == Some(*id));
+    let may_write = matches!(object.kind, ObjectKind::Rule | ObjectKind::Function) && !object.tables.is_empty();
+    let is_complete = !may_write && object.tables.iter().chain(&object.objects).all(is_recorded);
+    if is_complete || !object.is_bound || object.kind == ObjectKind::Type {
+        return rows;
+    }
+    let rule = rows.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
+    let (Some(dependent), Ok(bound)) = (rule.or(names.addresses(object.id).pop()), object.bind(None, [names, names]))
+    else {
+        return rows;
+    };
+    // Columns come before their relation, which then needs no row.
+    for referenced in bound.references.into_iter().rev() {
+        if !rows.iter().any(|row| referenced.covers(row.referenced)) {
+            rows.push(Dependency { dependent, referenced, kind: Normal });
+        }
+    }
+    rows
+}
+
 fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &Names) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
-    for Dependency { dependent, referenced, kind } in names.dependencies(object.id) {
+    for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
         // The hidden view of a materialized view or of a policy counts only with its query.
         let dependent = match object.kind {
@@ -82,9 +106,11 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, names: &Names, referenced: Ad
         (_, Some((table, at)), _) => vec![table.column_address(at)],
         // The crate `pg` has the function behind an operator in the operator's place.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
+            let named = pg::aliases::ids(&user.statements.join("\n"));
+            let operators = named.iter().flat_map(|id| names.addresses(*id));
             let operators =
-                Vec::from_iter(user.statements.iter().flat_map(|text| names.operators_in(text, referenced.oid)));
-            let is_called = operators.is_empty() || user.statements.iter().any(|text| may_call(text, function));
+                Vec::from_iter(operators.filter(|own| names.operator_function(own.oid) == Some(referenced.oid)));
+            let is_called = operators.is_empty() || named.contains(&function.id);
             is_called.then_some(referenced).into_iter().chain(operators).collect()
         }
         _ => Vec::from_iter(is_droppable(catalog, referenced).then_some(referenced)),

@@ -3,14 +3,14 @@
 use pg::{
     DependencyKind::{Auto, Internal, Normal, PartitionPri, PartitionSec},
     ObjectKind,
+    binding::TextKind,
     dependencies::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPCLASS, PG_POLICY, PG_TYPE},
     oids::{row_type, row_type_array},
 };
 
 use super::{Rows, is_droppable, schema_address};
 use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, callable::may_call, descriptor::SpecialIndex, directory::words,
-    names, system::oids,
+    Address, CatalogSnapshot, Table, TableDescriptor, descriptor::SpecialIndex, directory::words, names, system::oids,
 };
 
 pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
@@ -46,9 +46,9 @@ impl Adding<'_> {
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
         self.rows.add(own, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
-            columns(table, table.read_by(key)).into_iter().for_each(|column| self.rows.add(column, Internal, [own]));
-            // `RANGE (a, b)` reads as a row behind its first word.
-            self.named_in(own, key.split_once(' ').map_or(key, |(_, list)| list));
+            let read = columns(table, table.partition_columns().iter().filter_map(|name| table.position(name)));
+            read.into_iter().for_each(|column| self.rows.add(column, Internal, [own]));
+            self.named_in(own, TextKind::PartitionKey, key);
         }
         for policy in self.catalog.policies_of(table.id) {
             self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [own]);
@@ -63,12 +63,12 @@ impl Adding<'_> {
         if let Some(text) = &column.generated {
             self.rows.add(default, Internal, [own]);
             self.rows.add(default, Normal, columns(table, table.read_by(text)));
-            self.named_in(default, text);
+            self.named_in(default, column.assignment(), text);
         } else if let Some(text) = &column.default {
             self.rows.add(default, Auto, [own]);
             match column.sequence {
                 Some(sequence) => self.rows.add(default, Normal, [Address::relation(oids::of(sequence))]),
-                None => self.named_in(default, text),
+                None => self.named_in(default, column.assignment(), text),
             }
         }
     }
@@ -100,7 +100,7 @@ impl Adding<'_> {
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
         self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
-        texts().for_each(|text| self.named_in(own, text));
+        texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
         let classes =
             clauses.keys.iter().filter_map(|key| self.catalog.operator_class(index.method(), key.class.as_ref()?));
         let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
@@ -112,7 +112,7 @@ impl Adding<'_> {
         for check in &table.checks {
             let own = Address::new(PG_CONSTRAINT, oids::of(check.id));
             self.over(own, table.read_by(&check.expr));
-            self.named_in(own, &check.expr);
+            self.named_in(own, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {
             let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
@@ -126,18 +126,13 @@ impl Adding<'_> {
     }
 
     /// A part needs the objects that its expression names. Only an expression with the name of such an object is analysed.
-    fn named_in(&mut self, part: Address, text: &str) {
-        let (catalog, table, words) = (self.catalog, self.table, words(text));
-        let may_be_named = |id: u32| match catalog.object(id) {
-            Some(object) => object.kind == ObjectKind::Type || may_call(text, object),
-            None => catalog.sequence(id).is_some(),
-        };
-        if !words.contains("regclass") && !catalog.candidates_in(&words).into_iter().any(may_be_named) {
+    fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
+        let (catalog, table) = (self.catalog, self.table);
+        let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
+        if pg::aliases::ids(text).is_empty() && !catalog.candidates_in(&words(text)).into_iter().any(is_type) {
             return;
         }
-        match names::of_table(table, catalog)
-            .and_then(|names| Ok(names.references((&table.schema, &table.name), text)?))
-        {
+        match names::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?)) {
             Ok(named) => self.rows.add(part, Normal, named.into_iter().filter(|named| is_droppable(catalog, *named))),
             Err(error) => tracing::error!(table = table.name, %error, "the dependencies of an expression are unknown"),
         }

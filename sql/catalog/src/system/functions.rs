@@ -105,11 +105,11 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
         let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
-        Ok(partition.map_or(Datum::Null, |partition| Datum::text(partition.constraint.as_str())))
+        Ok(partition.map_or(Datum::Null, |partition| Datum::text(names.0.without_aliases(&partition.constraint))))
     }),
     ("pg_get_partkeydef", |names, a| {
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
-        Ok(key.map_or(Datum::Null, |key| Datum::text(key.as_str())))
+        Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
     }),
     ("pg_get_ruledef", Names::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
@@ -223,30 +223,22 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
-        (Err(_), Some(rule)) if what == Shown::Rule => rule_as_said(snapshot, rule).map(Datum::text),
+        (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
+            Ok(Datum::text(snapshot.without_aliases(&text)))
+        }
         (shown, _) => Ok(shown?.map_or(Datum::Null, Datum::text)),
     }
 }
 
-/// The statements of a rule, with the schemas that the search path lacks.
-fn rule_as_said(snapshot: &CatalogSnapshot, rule: &Object) -> SqlResult<String> {
-    let tables = rule
-        .tables
-        .iter()
-        .filter_map(|id| snapshot.by_id(*id))
-        .map(|table| (ObjectKind::View, &*table.schema, &*table.name));
-    let objects =
-        rule.objects.iter().filter_map(|id| snapshot.object(*id)).map(|part| (part.kind, &*part.schema, &*part.name));
-    let hidden =
-        tables.chain(objects).filter(|(_, schema, _)| snapshot.searched().schemas().all(|known| known != *schema));
-    let said = rule.statements.iter().filter(|text| !pg::definitions::is_comment(text));
-    let said = Vec::from_iter(said.map(|text| format!("{text};"))).join("\n");
-    let with_schema = |name: &str| {
-        let [bare] = &oids::split_name(name)[..] else { return None };
-        let schema = rule.path.iter().find(|schema| snapshot.has_relation(schema, bare))?;
-        Some(format!("{}.{name}", quoted(schema)))
-    };
-    Ok(pg::qualifiers::with_named(&pg::definitions::with_schemas(&said, &Vec::from_iter(hidden))?, with_schema)?)
+/// rupg cannot deparse statements that write rows. A rule or a function's body with one is shown as it is stored.
+fn stored_text(what: Shown, object: &Object) -> Option<String> {
+    let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
+    match what {
+        Shown::Rule => Some(Vec::from_iter(statements.map(|text| format!("{text};"))).join("\n")),
+        Shown::SqlBody => pg::binding::standard_body(statements.next()?).map(str::to_owned),
+        Shown::Function => statements.next().filter(|text| pg::binding::standard_body(text).is_some()).cloned(),
+        _ => None,
+    }
 }
 
 /// The id of the table, index, sequence or constraint with that oid.
@@ -481,7 +473,7 @@ impl Names {
             let shown = match shown {
                 Ok(shown) if is_true(pretty) => shown.pretty,
                 Ok(shown) => shown.plain,
-                Err(_) => format!("({})", check.expr),
+                Err(_) => format!("({})", self.0.without_aliases(&check.expr)),
             };
             let (no_inherit, not_valid) =
                 (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });

@@ -1,15 +1,14 @@
 //! Primary keys, plain indexes and special indexes in one form, for the system tables. PURE.
 
 use pg::{ObjectKind, ShownExpression, ShownIndex};
-use sqlparser::ast::Expr;
 
 use super::oids;
 use crate::{
     CatalogSnapshot, TableDescriptor,
     annotation::Topic,
     descriptor::{IndexDescriptor, SpecialIndex, SpecialKey},
-    expression::{self, KeyClauses},
-    name::{RelationName, folded, quoted},
+    expression::KeyClauses,
+    name::{RelationName, quoted},
     names,
     types::ColumnType,
 };
@@ -82,13 +81,10 @@ fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
 
 fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
     let key = |(key, clauses): (&SpecialKey, KeyClauses)| {
-        let name = match expression::parsed(&key.expr) {
-            Some(Expr::Identifier(name)) if let Some(at) = table.position(&folded(&name)) => {
-                return column(table, at, Some(clauses));
-            }
-            Some(Expr::Function(function)) => function.name.0.last().and_then(|part| part.as_ident()).map(folded),
-            _ => None,
-        };
+        if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
+            return column(table, at, Some(clauses));
+        }
+        let name = pg::binding::called_function(&key.expr);
         Column {
             name: name.unwrap_or_else(|| "expr".to_owned()),
             number: 0,
@@ -120,7 +116,10 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Specia
     }
     let value = |text: &String| {
         let shown = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
-        shown.unwrap_or_else(|| ShownExpression { plain: text.clone(), pretty: text.clone() })
+        shown.unwrap_or_else(|| ShownExpression {
+            plain: snapshot.without_aliases(text),
+            pretty: snapshot.without_aliases(text),
+        })
     };
     let is_expression = |text: &String| table.visible().all(|(_, column)| quoted(&column.name) != *text);
     let keys =

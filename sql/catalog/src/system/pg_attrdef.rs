@@ -31,7 +31,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                     format!("nextval('{schema}.{name}'::regclass)")
                 }
                 (_, Some((_, shown))) => format!("{}{FORMS}{}", shown.plain, shown.pretty),
-                _ => said,
+                _ => snapshot.without_aliases(&said),
             };
             rows.push(&[
                 ("oid", oid(oids::default(table, column.id))),

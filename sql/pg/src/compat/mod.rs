@@ -1,3 +1,4 @@
 //! Corrections of rupg, one file each.
 
+pub(crate) mod only;
 pub(crate) mod wait_policy;

@@ -1,0 +1,175 @@
+//! Applies [`pg::binding`] to descriptors: at creation, after a rename, and to the records of builds that did not bind. PURE.
+
+use std::sync::Arc;
+
+use pg::{
+    Facts, Names, ObjectKind,
+    binding::{BoundObject, TextKind},
+};
+
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
+    changes::Changes,
+    descriptor::PUBLIC_SCHEMA,
+    error::{SqlError, SqlResult},
+    name::quoted,
+    names,
+};
+
+impl ColumnDescriptor {
+    /// The kind of a text that gives the column its value.
+    pub fn assignment(&self) -> TextKind {
+        TextKind::Assignment(self.column_type.pg_type.oid(), self.column_type.type_mod)
+    }
+}
+
+impl TableDescriptor {
+    /// All bound texts. A default that is just a sequence's next value is kept by the sequence's id.
+    pub fn texts_mut(&mut self) -> Vec<(TextKind, &mut String)> {
+        let mut texts = Vec::new();
+        for column in self.columns.iter_mut().filter(|column| column.sequence.is_none()) {
+            let kind = column.assignment();
+            texts.extend(column.default.iter_mut().chain(&mut column.generated).map(|text| (kind, text)));
+        }
+        for index in &mut self.special_indexes {
+            let expressions = index.keys.iter_mut().map(|key| &mut key.expr).chain(&mut index.predicate);
+            texts.extend(expressions.map(|text| (TextKind::Expression, text)));
+            texts.push((TextKind::Index, &mut index.definition));
+        }
+        let partition = self.family.partition.iter_mut().map(|partition| &mut partition.constraint);
+        let conditions = self.checks.iter_mut().map(|check| &mut check.expr).chain(partition);
+        texts.extend(conditions.map(|text| (TextKind::Expression, text)));
+        texts.extend(self.family.partitioned_by.iter_mut().map(|text| (TextKind::PartitionKey, text)));
+        texts
+    }
+
+    /// The table with nothing but its columns and its key.
+    fn without_expressions(&self) -> TableDescriptor {
+        let bare = |column: &ColumnDescriptor| ColumnDescriptor { default: None, generated: None, ..column.clone() };
+        let table =
+            TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());
+        TableDescriptor { schema: self.schema.clone(), primary_key: self.primary_key.clone(), ..table }
+    }
+}
+
+impl ObjectDescriptor {
+    /// The statements of such an object are bound. The script of an extension is read with the extension's schema as its path.
+    pub fn is_bindable(&self) -> bool {
+        use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
+        self.extension.is_none()
+            && matches!(self.kind, View | Query | Condition | Type | Function | Operator | Trigger | Rule)
+    }
+
+    /// The search path by which the statements are read.
+    pub fn statement_path(&self) -> &[String] {
+        if self.is_bound { &[] } else { &self.path }
+    }
+
+    /// Binds the object's statements and a further one. `old` resolves them, and `new` has the names to write.
+    pub fn bind(&self, further: Option<(&str, &Facts)>, [old, new]: [&Names; 2]) -> SqlResult<BoundObject> {
+        let facts = Facts { schemas: self.statement_path().to_vec(), ..Facts::default() };
+        let statements = self.statements.iter().map(|text| (text.as_str(), &facts)).chain(further);
+        Ok(old.bind_object(self.id, &Vec::from_iter(statements), new)?)
+    }
+
+    /// The same version with bound statements.
+    pub fn with_bound(&self, bound: &BoundObject) -> ObjectDescriptor {
+        let remade = self.remade(bound.object.clone(), bound.statements.clone());
+        ObjectDescriptor { is_bound: true, version: self.version, ..Arc::unwrap_or_clone(remade) }
+    }
+}
+
+impl CatalogSnapshot {
+    /// Binds a new text of a table, which the catalog need not have yet. Errors are those of the analysis.
+    pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &Facts) -> SqlResult<String> {
+        let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
+        bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
+        catalog.put(Arc::new(bare));
+        let names = names::for_expression(text.1, table.id, &catalog)?;
+        Ok(names.bind_text(Some(table.id), text, facts, &names)?)
+    }
+
+    /// 0A000 unless the stored statements of an object mean what `bound` meant.
+    pub fn check_bound(&self, id: u32, bound: &BoundObject) -> SqlResult<()> {
+        let Some(object) = self.object(id) else { return Ok(()) };
+        let again = names::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
+        let refusal = || SqlError::unsupported(format!("this use of a name in the definition of {}", object.name));
+        match again {
+            Ok(again) if again.fingerprint == bound.fingerprint => Ok(()),
+            Ok(_) => Err(refusal()),
+            Err(error) => Err(refusal().with_detail(error.message.clone())),
+        }
+    }
+
+    /// A bound text for clients: functions have their real schemas, where the search path lacks them.
+    pub fn without_aliases(&self, text: &str) -> String {
+        pg::aliases::remove(text, |id| {
+            let hidden = self.object(id).filter(|own| self.searched().schemas().all(|schema| schema != own.schema));
+            hidden.map_or_else(String::new, |own| format!("{}.", quoted(&own.schema)))
+        })
+    }
+
+    /// [`Self::upgrade`] has something to do.
+    pub fn has_unbound(&self) -> bool {
+        self.tables().any(|table| table.family.is_unbound)
+            || self.objects().any(|own| !own.is_bound && own.is_bindable())
+    }
+
+    /// The changes that bind what earlier builds have stored in this database, as those builds would read it now.
+    ///
+    /// `now` has the time for `'now'`. A definition that cannot be read is logged, and stays as it is.
+    pub fn upgrade(&self, now: &Facts) -> Changes {
+        let (mut changes, mut catalog) = (Changes::default(), self.clone());
+        let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
+        let objects = Vec::from_iter(self.objects().filter(|object| !object.is_bound && object.is_bindable()));
+        if !self.has_unbound() {
+            return changes;
+        }
+        crate::learned::learn(self);
+        tables.iter().for_each(|table| catalog.put(Arc::new(table.without_expressions())));
+        for table in tables {
+            changes.expected.insert(table.id, table.version);
+            changes.put.push(Arc::new(catalog.upgraded_table(table, now)));
+        }
+        changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
+        for object in objects {
+            match catalog.upgraded_object(object, now) {
+                Ok(new) => {
+                    changes.expected.insert(object.id, object.version);
+                    changes.namesakes.extend(catalog.namesakes(object).chain([object.id]));
+                    changes.put_objects.push(Arc::clone(&new));
+                    catalog.put_object(new);
+                }
+                Err(error) => tracing::error!(name = object.name, %error, "a stored object cannot be bound"),
+            }
+        }
+        changes
+    }
+
+    /// Earlier builds searched `public` and the table's schema, and then one more schema at a time.
+    fn upgraded_table(&self, old: &TableDescriptor, now: &Facts) -> TableDescriptor {
+        let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
+        let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
+        let mut table = TableDescriptor { version: old.version + 1, ..old.clone() };
+        table.family.is_unbound = false;
+        for (kind, text) in table.texts_mut() {
+            let bind =
+                |length| self.bind(old, (kind, text), &Facts { schemas: schemas[..length].to_vec(), ..now.clone() });
+            match (2..=schemas.len()).map(bind).find_map(Result::ok) {
+                Some(bound) => *text = bound,
+                None => tracing::error!(table = old.name, expression = %text, "a stored expression cannot be bound"),
+            }
+        }
+        table
+    }
+
+    fn upgraded_object(&self, old: &ObjectDescriptor, now: &Facts) -> SqlResult<crate::Object> {
+        let (names, facts) = (names::about(old.id, self)?, Facts { schemas: old.path.clone(), ..now.clone() });
+        let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &facts)));
+        let bound = names.bind_object(old.id, &statements, &names)?;
+        let (new, mut catalog) =
+            (Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) }), self.clone());
+        catalog.put_object(Arc::clone(&new));
+        catalog.check_bound(old.id, &bound).map(|()| new)
+    }
+}

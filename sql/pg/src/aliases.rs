@@ -1,0 +1,129 @@
+//! Alias schemas, by which a stored definition names one function or operator among all overloads. PURE.
+//!
+//! ```text
+//!   pg_object_17.valid(v)            the function of object 17
+//!   a /*pg_object_18*/ IN (b, c)     a marker: the operators of object 18 are on this text's search path
+//!   'app.s' /*pg_object_19*/         a marker: the constant names relation 19
+//! ```
+//!
+//! A real schema and casts would not do: a later `f(int)` beats `f(anyelement)`, and IN, NULLIF or USING cannot qualify their operator.
+//! An alias schema exists only in the analyser's catalog. It holds the functions and operators of one object under their own oids.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use crate::{Facts, oids::MAX_OBJECTS};
+
+/// Users cannot make a schema whose name begins with `pg_`.
+const PREFIX: &str = "pg_object_";
+/// `pg_namespace.oid` of the alias schema of object 0.
+const FIRST_OID: u32 = 3_060_000_000;
+
+/// The name of an object's alias schema.
+pub(crate) fn schema(id: u32) -> String {
+    format!("{PREFIX}{id}")
+}
+
+/// The comment that puts an object's alias schema on the search path of a text.
+pub(crate) fn marker(id: u32) -> String {
+    format!("/*{PREFIX}{id}*/")
+}
+
+/// The oid of an object's alias schema.
+pub(crate) fn namespace(id: u32) -> u32 {
+    FIRST_OID + id.min(MAX_OBJECTS)
+}
+
+/// The reverse of [`namespace`]; `None` for any other schema.
+pub(crate) fn object_of(namespace: u32) -> Option<u32> {
+    namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
+}
+
+/// An alias schema in a text.
+struct Occurrence {
+    id: u32,
+    is_marker: bool,
+    /// The bytes of the whole comment, or of the name and its dot.
+    range: Range<usize>,
+}
+
+/// All occurrences outside of strings, in the order of the text.
+fn occurrences(text: &str) -> Vec<Occurrence> {
+    let (mut lexer, mut token, mut found) = (rupg_sql::Lexer::new(text), 0..0, Vec::new());
+    for (start, _) in text.match_indices(PREFIX) {
+        while token.end <= start {
+            let next = lexer.next_token().ok().filter(|next| next.kind != 0);
+            token = next.map_or(usize::MAX..usize::MAX, |next| next.start..next.end);
+        }
+        let digits = start + PREFIX.len();
+        let end = digits + text[digits..].bytes().take_while(u8::is_ascii_digit).count();
+        let Ok(id) = text[digits..end].parse() else { continue };
+        if token == (start..end) && text[end..].starts_with('.') {
+            found.push(Occurrence { id, is_marker: false, range: start..end + 1 });
+        } else if start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/") {
+            found.push(Occurrence { id, is_marker: true, range: start - 2..end + 2 });
+        }
+    }
+    found.dedup_by(|next, first| next.range.start < first.range.end);
+    found
+}
+
+fn replace(text: &str, new: impl Fn(&Occurrence) -> String) -> String {
+    let mut changed = text.to_owned();
+    occurrences(text).iter().rev().for_each(|old| changed.replace_range(old.range.clone(), &new(old)));
+    changed
+}
+
+/// The ids of the functions, operators and relations that a bound text names by alias schemas.
+pub fn ids(text: &str) -> BTreeSet<u32> {
+    occurrences(text).iter().map(|found| found.id).collect()
+}
+
+/// The ids in the markers of a bound text.
+pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
+    occurrences(text).iter().filter(|found| found.is_marker).map(|found| found.id).collect()
+}
+
+/// A bound text for a copy of its database, whose objects have other ids.
+pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
+    replace(text, |old| if old.is_marker { marker(new_id(old.id)) } else { schema(new_id(old.id)) + "." })
+}
+
+/// A bound text for clients. `qualifier` gives an object's real schema with a dot, or nothing.
+pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
+    replace(text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
+}
+
+/// A deparsed text with the markers of the text that it was made from.
+pub fn with_markers_of(text: String, original: &str) -> String {
+    marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
+}
+
+impl Facts {
+    /// UTC, ISO dates and an empty search path.
+    pub fn without_path() -> Facts {
+        Facts { schemas: Vec::new(), ..Facts::default() }
+    }
+
+    /// The same facts with the operators that the markers of a text name. These hide built-in operators.
+    pub fn with_markers(mut self, text: &str) -> Facts {
+        let marked = marked_ids(text);
+        if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {
+            self.schemas.insert(0, "pg_catalog".to_owned());
+        }
+        self.schemas.splice(0..0, marked.into_iter().map(schema));
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_and_longer_names_are_no_aliases() {
+        let text = "pg_object_1.f('pg_object_2.g /*pg_object_3*/') /*pg_object_4*/ = xpg_object_5.a /*pg_object_6*/";
+        assert_eq!((ids(text), marked_ids(text)), ([1, 4, 6].into(), [4, 6].into()));
+        assert_eq!(ids(&renumber(text, |id| id * 10)), [10, 40, 60].into());
+        assert_eq!(remove("pg_object_1.f(a)/*pg_object_4*/", |_| "app.".to_owned()), "app.f(a)");
+    }
+}

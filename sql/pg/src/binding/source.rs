@@ -1,0 +1,140 @@
+//! The tokens of a text, and changes of them. PURE.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use rupg_common::{Error, Result};
+use rupg_sql::{
+    Lexer,
+    nodes::{Equal, Node},
+    token,
+};
+
+/// The parse tree of a text's one statement, as the grammar gives it.
+pub(super) fn parse_tree(text: &str) -> Result<Node> {
+    let statement = match rupg_sql::parse(text).map_err(Error::from)?.0.pop() {
+        Some(Some(Node::RawStmt(raw))) => raw.stmt,
+        _ => None,
+    };
+    statement.ok_or_else(|| Error::internal("a definition is empty"))
+}
+
+/// The expression of `SELECT expression`.
+pub(super) fn first_target(statement: &Node) -> Option<&Node> {
+    let Node::SelectStmt(select) = statement else { return None };
+    let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
+    target.val.as_ref()
+}
+
+struct Token {
+    bytes: Range<usize>,
+    kind: u16,
+    /// A name as the catalog has it, the content of a string, a keyword in lower case, or a sign.
+    word: String,
+}
+
+/// A text that is being changed. Tokens are addressed by their index.
+pub(super) struct Source<'a> {
+    text: &'a str,
+    tokens: Vec<Token>,
+    /// New texts for ranges of bytes. An empty range is an insertion.
+    edits: BTreeMap<(usize, usize), String>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(text: &'a str) -> Result<Self> {
+        let (mut lexer, mut tokens) = (Lexer::new(text), Vec::new());
+        while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+            let word = token.text().map_or_else(|| text[token.start..token.end].to_ascii_lowercase(), str::to_owned);
+            tokens.push(Token { bytes: token.start..token.end, kind: token.kind, word });
+        }
+        Ok(Source { text, tokens, edits: BTreeMap::new() })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.tokens.len()
+    }
+
+    /// The token that begins at a node's location.
+    pub(super) fn at(&self, location: impl TryInto<usize>) -> Option<usize> {
+        self.tokens.binary_search_by_key(&location.try_into().ok()?, |token| token.bytes.start).ok()
+    }
+
+    /// Empty outside of the text.
+    pub(super) fn word(&self, at: usize) -> &str {
+        self.tokens.get(at).map_or("", |token| &token.word)
+    }
+
+    /// The token is this keyword or sign, without quotes.
+    pub(super) fn is(&self, at: usize, word: &str) -> bool {
+        self.tokens.get(at).is_some_and(|token| self.text[token.bytes.clone()].eq_ignore_ascii_case(word))
+    }
+
+    pub(super) fn is_string(&self, at: usize) -> bool {
+        self.tokens.get(at).is_some_and(|token| token.kind == token::SCONST)
+    }
+
+    /// The last token of the dotted name that begins at `first`.
+    pub(super) fn name_end(&self, first: usize) -> usize {
+        (first..).step_by(2).find(|at| !self.is(at + 1, ".")).unwrap_or(first)
+    }
+
+    /// The parenthesis that closes the one at `open`; `None` for another token.
+    pub(super) fn closing(&self, open: usize) -> Option<usize> {
+        let mut depth = 0;
+        let mut is_closed = |at: &usize| {
+            depth += i32::from(self.is(*at, "(")) - i32::from(self.is(*at, ")"));
+            depth <= 0
+        };
+        (open..self.count()).find(&mut is_closed).filter(|at| *at > open)
+    }
+
+    /// The last token of the expression that begins at `first`. Nodes have no ends, so this is the shortest text with the same tree.
+    pub(super) fn expression_end(&self, first: usize, expression: &Node) -> Option<usize> {
+        let skip = |at: usize| Some(self.closing(at).unwrap_or(at)).filter(|at| *at < self.count());
+        std::iter::successors(skip(first), |at| skip(at + 1)).find(|last| {
+            let tree = parse_tree(&format!("SELECT {}", self.slice(first, *last))).ok();
+            tree.as_ref().and_then(first_target).is_some_and(|found| found.equal(expression))
+        })
+    }
+
+    fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
+        Some((self.tokens.get(first)?.bytes.start, self.tokens.get(last)?.bytes.end))
+    }
+
+    /// The text from one token to another, both included.
+    pub(super) fn slice(&self, first: usize, last: usize) -> &'a str {
+        self.bytes(first, last).and_then(|(start, end)| self.text.get(start..end)).unwrap_or_default()
+    }
+
+    /// Replaces the tokens from `first` to `last`.
+    pub(super) fn replace(&mut self, first: usize, last: usize, new: &str) {
+        let Some((start, end)) = self.bytes(first, last).filter(|_| self.slice(first, last) != new) else { return };
+        // Quotes may have been all that separated the tokens from a neighbour.
+        let is_letter = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '"');
+        let [before, behind] = [self.text[..start].ends_with(is_letter), self.text[end..].starts_with(is_letter)]
+            .map(|touches| if touches { " " } else { "" });
+        self.edits.insert((start, end), format!("{before}{new}{behind}"));
+    }
+
+    /// Inserts a text behind a token, unless it stands between that token and the next one.
+    pub(super) fn append(&mut self, at: usize, new: &str) {
+        let Some((_, end)) = self.bytes(at, at) else { return };
+        let gap = &self.text[end..self.tokens.get(at + 1).map_or(self.text.len(), |next| next.bytes.start)];
+        let inserted = self.edits.entry((end, end)).or_default();
+        if !gap.contains(new.trim()) && !inserted.contains(new) {
+            inserted.push_str(new);
+        }
+    }
+
+    /// The changed text. An edit inside of a replaced range is void.
+    pub(super) fn finish(self) -> String {
+        let (mut changed, mut copied) = (String::new(), 0);
+        for ((start, end), new) in &self.edits {
+            if *start >= copied {
+                changed.extend([&self.text[copied..*start], new.as_str()]);
+                copied = *end;
+            }
+        }
+        changed + &self.text[copied..]
+    }
+}

@@ -1,0 +1,43 @@
+//! Keeps what was compiled from a table's descriptor for as long as that descriptor and the types of users stay the same.
+
+use std::{
+    num::NonZeroUsize,
+    sync::{Arc, Weak},
+};
+
+use catalog::{Table, TableDescriptor};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+/// The tables that one cache holds.
+const MAX_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+
+struct Entry<T> {
+    /// Keeps the descriptor's address from being used again.
+    _descriptor: Weak<TableDescriptor>,
+    /// [`pg::types::generation`] before the compilation.
+    generation: u64,
+    value: Arc<T>,
+}
+
+/// Values by the addresses of descriptors.
+pub struct DescriptorCache<T>(Mutex<LruCache<usize, Entry<T>>>);
+
+impl<T> Default for DescriptorCache<T> {
+    fn default() -> Self {
+        DescriptorCache(Mutex::new(LruCache::new(MAX_TABLES)))
+    }
+}
+
+impl<T> DescriptorCache<T> {
+    /// The value for a descriptor, compiled now if it is not there.
+    pub fn get(&self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
+        let (address, generation) = (Arc::as_ptr(table).addr(), pg::types::generation());
+        if let Some(entry) = self.0.lock().get(&address).filter(|entry| entry.generation == generation) {
+            return Arc::clone(&entry.value);
+        }
+        let value = Arc::new(compile());
+        self.0.lock().put(address, Entry { _descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
+        value
+    }
+}

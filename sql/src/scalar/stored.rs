@@ -1,0 +1,45 @@
+//! Stored expressions for the [`Compiler`](super::Compiler). PURE.
+
+use sqlparser::{
+    ast::{BinaryOperator, Expr, UnaryOperator},
+    dialect::PostgreSqlDialect,
+    parser::Parser,
+    tokenizer::Token,
+};
+
+/// The tree of a bound expression. `None` if sqlparser cannot read all of it, or if it names functions or operators of users.
+pub fn stored(text: &str) -> Option<Expr> {
+    let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text).ok()?;
+    let expr = parser.parse_expr().ok()?;
+    (parser.peek_token().token == Token::EOF && pg::aliases::ids(text).is_empty()).then(|| plain(&expr))
+}
+
+/// The same with IN and NOT BETWEEN in words that the compiler knows.
+fn plain(expr: &Expr) -> Expr {
+    let boxed = |expr: &Expr| Box::new(plain(expr));
+    let not = |expr: Expr| Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(expr) };
+    match expr {
+        Expr::Nested(inner) => Expr::Nested(boxed(inner)),
+        Expr::UnaryOp { op, expr } => Expr::UnaryOp { op: *op, expr: boxed(expr) },
+        Expr::BinaryOp { left, op, right } => Expr::BinaryOp { left: boxed(left), op: op.clone(), right: boxed(right) },
+        Expr::InList { expr, list, negated } if !list.is_empty() => {
+            let equal = |item: &Expr| Expr::BinaryOp {
+                left: expr.clone(),
+                op: BinaryOperator::Eq,
+                right: Box::new(item.clone()),
+            };
+            let or = |left: Expr, right: Expr| Expr::BinaryOp {
+                left: Box::new(left),
+                op: BinaryOperator::Or,
+                right: Box::new(right),
+            };
+            let any = list.iter().map(equal).reduce(or).unwrap_or_else(|| Expr::Nested(expr.clone()));
+            if *negated { not(Expr::Nested(Box::new(any))) } else { Expr::Nested(Box::new(any)) }
+        }
+        Expr::Between { expr, negated: true, low, high } => {
+            let between = Expr::Between { expr: expr.clone(), negated: false, low: low.clone(), high: high.clone() };
+            not(Expr::Nested(Box::new(between)))
+        }
+        other => other.clone(),
+    }
+}

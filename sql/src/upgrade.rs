@@ -1,0 +1,44 @@
+//! Binds the definitions that earlier builds have stored, when a gateway starts and after a restore.
+
+use catalog::{
+    error::{SqlResult, SqlState},
+    store,
+    types::{FormatSettings, values},
+};
+use kv::{CommitOptions, Floor};
+
+use crate::gateway::Gateway;
+
+/// How often the upgrade of one database is tried. Each conflict means that another gateway has changed its catalog.
+const ATTEMPTS: usize = 20;
+
+impl Gateway {
+    /// Upgrades all databases. Several gateways may do so at once.
+    pub async fn upgrade_definitions(&self) -> SqlResult<()> {
+        let known = self.known_catalog();
+        let databases = Vec::from_iter(known.databases().map(|database| database.id).filter(|_| known.has_unbound()));
+        for database in databases {
+            for attempt in 1..=ATTEMPTS {
+                match self.upgrade_database(database).await {
+                    Err(error) if error.sqlstate == SqlState::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {}
+                    Err(error) => return Err(error),
+                    Ok(()) => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn upgrade_database(&self, database: u32) -> SqlResult<()> {
+        let txn = self.client().begin().await?;
+        let catalog = store::catch_up(&txn, &self.known_catalog()).await?.of_database(database);
+        let now_us = txn.start_ts().physical_ms() as i64 * 1000;
+        let changes = catalog.upgrade(&values::facts(&FormatSettings::default(), now_us));
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let version = self.write_catalog(&txn, &changes.stored(database), None).await?;
+        txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
+        self.publish(version).await
+    }
+}
