@@ -230,7 +230,7 @@ impl RowLocks {
         grants
     }
 
-    /// Grants a waiting claim out of turn, if it conflicts with no holder. This resolves a soft deadlock.
+    /// Grants a waiting claim out of turn, if it conflicts with no holder.
     pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
         let row = self.rows.get_mut(key)?;
         let claim = *row.queue.iter().find(|part| part.owner == owner && !row.is_blocked_by_holder(part))?;

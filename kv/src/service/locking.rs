@@ -161,6 +161,8 @@ impl Call<'_> {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
+            // As in PostgreSQL, only holders keep a transaction from a row. The queues of keys without a row are strictly fair.
+            Taken::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
             Taken::Waits(waiting) => waiting,
         };
         match request.policy() {

@@ -302,6 +302,12 @@ impl Waiting {
         (&mut self.woken).await.ok()
     }
 
+    /// Takes the row out of turn; `false` when a holder is in the way.
+    pub(super) fn jump_queue(&self) -> bool {
+        let (owner, key) = &self.name;
+        self.rows.change(|state, _| state.locks.jump_queue(*owner, key).is_some())
+    }
+
     /// Leaves the queue.
     pub(super) fn give_up(&self) {
         let (owner, key) = &self.name;

@@ -127,17 +127,17 @@ async fn conflicts_remain(txn: &Txn, meetings: &[Meeting], certainty: Certainty<
         let probed: Vec<LockedRow> = match certainty {
             Certainty::Read => return Ok(true),
             Certainty::Locked(locking) => locking.lock(txn, &keys, RowLockMode::Probe, false).await?,
-            Certainty::AtCommit => {
-                let probe =
-                    RowLock { mode: RowLockMode::Probe, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
-                txn.lock_rows(&keys, &probe).await?
-            }
+            Certainty::AtCommit => txn.lock_rows(&keys, &without_waiting(RowLockMode::Probe)).await?,
         };
         if probed.iter().any(|row| row.value.is_none()) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+fn without_waiting(mode: RowLockMode) -> RowLock {
+    RowLock { mode, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() }
 }
 
 /// Locks what was found and what was not; `false` when some of it has changed since. Rows come before entries, as they do where
@@ -194,6 +194,8 @@ async fn look_up(target: &Target, by: &Arbiters, txn: &Txn, rows: &[Vec<Datum>])
 pub struct Resolved {
     fresh: Vec<(usize, Vec<Datum>)>,
     changes: Vec<(usize, Change)>,
+    /// Keys of the rows that DO UPDATE locks and leaves as they are.
+    unchanged: Vec<Bytes>,
 }
 
 impl Met {
@@ -208,7 +210,13 @@ impl Met {
             let change = Change { old_key: pair.key, old: target.kept(&pair.old), row: row? };
             Some((pair.at, change))
         };
-        Resolved { fresh: self.fresh, changes: self.pairs.into_iter().zip(rows).filter_map(change).collect() }
+        let unchanged = self.pairs.iter().zip(&rows).filter(|(_, row)| row.is_none());
+        let unchanged = unchanged.map(|(pair, _)| pair.key.clone()).collect();
+        Resolved {
+            unchanged,
+            fresh: self.fresh,
+            changes: self.pairs.into_iter().zip(rows).filter_map(change).collect(),
+        }
     }
 }
 
@@ -235,6 +243,13 @@ impl Resolved {
         certainty: Certainty<'_>,
         plant: Plant,
     ) -> SqlResult<Vec<Vec<Datum>>> {
+        if matches!(certainty, Certainty::AtCommit) && !self.unchanged.is_empty() {
+            // The commit looks only at written rows. After this error the session repeats the statement, with locks.
+            let locked = txn.lock_rows(&self.unchanged, &without_waiting(RowLockMode::NoKeyUpdate)).await?;
+            if locked.iter().any(|row| row.skipped) || changed_since(txn, &locked).await? {
+                return Err(restless());
+            }
+        }
         let certainty = if_unlocked_read(certainty);
         self.write_fresh(target, by, txn, certainty).await?;
         let (places, changes): (Vec<usize>, Vec<Change>) = self.changes.into_iter().unzip();
