@@ -30,6 +30,7 @@ mod descriptor_cache;
 pub mod dml;
 mod garbage;
 pub mod gateway;
+pub mod integrity;
 pub mod keyplan;
 pub mod login;
 pub mod memory;

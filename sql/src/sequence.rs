@@ -16,11 +16,12 @@ use std::{
     num::NonZeroUsize,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use catalog::{
+    descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
     store,
@@ -111,6 +112,8 @@ impl Pools {
 pub struct Sequences {
     pools: Arc<Pools>,
     seen: Mutex<Seen>,
+    /// The running statement belongs to a read-only transaction.
+    read_only: AtomicBool,
 }
 
 #[derive(Default)]
@@ -138,11 +141,23 @@ impl fmt::Debug for Sequences {
 impl Sequences {
     /// Of a new session.
     pub fn new(pools: Arc<Pools>) -> Self {
-        Sequences { pools, seen: Mutex::default() }
+        Sequences { pools, seen: Mutex::default(), read_only: AtomicBool::default() }
+    }
+
+    /// Sets the access mode for the statements from now on.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.read_only.store(read_only, Ordering::Relaxed);
+    }
+
+    /// 25006 for a change of a permanent sequence in a read-only transaction.
+    fn check_writable(&self, sequence: &Sequence, function: &str) -> SqlResult<()> {
+        let is_refused = self.read_only.load(Ordering::Relaxed) && !sequence.schema.starts_with(TEMPORARY);
+        if is_refused { Err(SqlError::read_only(function)) } else { Ok(()) }
     }
 
     /// nextval, `count` times. 2200H at the limit, 42P01 when the sequence is gone.
     pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        self.check_writable(sequence, "nextval()")?;
         let ahead =
             self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
@@ -157,6 +172,7 @@ impl Sequences {
 
     /// nextval in a statement that has called it `calls` times before. [`Sequences::give_back`] has to follow the statement.
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
+        self.check_writable(sequence, "nextval()")?;
         let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
         if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
         {
@@ -208,6 +224,7 @@ impl Sequences {
 
     /// setval; 22003 for a value beyond the sequence's limits.
     pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
+        self.check_writable(sequence, "setval()")?;
         sequence.check(value)?;
         self.seen.lock().ahead.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;

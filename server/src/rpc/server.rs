@@ -7,8 +7,9 @@ use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     stubs::{
-        admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer, kv_server::KvServer,
-        pd_server::PdServer, public_kv_server::PublicKvServer, raft_server::RaftServer,
+        admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer,
+        integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer, public_kv_server::PublicKvServer,
+        raft_server::RaftServer,
     },
     tls::{Tls, certificate::CertificateRole},
 };
@@ -58,6 +59,7 @@ pub async fn serve(
         .max_decoding_message_size(PUBLIC_MESSAGE_BYTES)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let integrity = IntegrityServer::new(services.clone());
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
@@ -69,6 +71,7 @@ pub async fn serve(
         .add_service(InterceptedService::new(pd, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(founding, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(admin, Demand(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(integrity, Demand(CertificateRole::Admin)))
         .add_service(InterceptedService::new(backup, Demand(CertificateRole::Admin)))
         .add_service(InterceptedService::new(public, Demand(CertificateRole::Client)))
         .add_service(health_service)

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use kv::{Pd as _, PdError};
 use node::Node;
 use platform::stubs::{
-    admin_server::Admin, founding_server::Founding, kv_server::Kv, pd_server::Pd, raft_server::Raft,
+    admin_server::Admin, founding_server::Founding, integrity_server::Integrity, kv_server::Kv, pd_server::Pd,
+    raft_server::Raft,
 };
 use proto::{
     KeyRange,
     wire::{
-        AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, ClusterStatusRequest,
-        ClusterStatusResponse, Done, FindRegionRequest, FindRegionResponse, FindTableRequest, FindTableResponse,
-        GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse,
-        OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse, ProbeRequest,
-        ProbeResponse, RaftFrame, RaftStreamClosed, ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse,
-        SchedulersRequest, SchedulersResponse, SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest,
-        StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
+        AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, CheckTablesRequest,
+        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, Done, FindRegionRequest, FindRegionResponse,
+        FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse,
+        KvRequest, KvResponse, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse,
+        ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, ResetLoginRulesRequest, ScanRegionsRequest,
+        ScanRegionsResponse, SchedulersRequest, SchedulersResponse, SetPasswordRequest, SnapshotChunk,
+        SnapshotReceived, StoreChangeRequest, StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse,
+        VerifyRequest, VerifyResponse,
     },
 };
 use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
@@ -187,5 +189,12 @@ impl Admin for Services {
     }
     async fn schedulers(&self, request: Request<SchedulersRequest>) -> Answer<SchedulersResponse> {
         Ok(Response::new(self.pd()?.schedulers(request.into_inner()).await.map_err(status)?))
+    }
+}
+
+#[async_trait]
+impl Integrity for Services {
+    async fn check_tables(&self, request: Request<CheckTablesRequest>) -> Answer<CheckTablesResponse> {
+        self.gateway()?.check_tables(request.get_ref()).await.map(Response::new).map_err(sql_status)
     }
 }

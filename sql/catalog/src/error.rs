@@ -357,6 +357,10 @@ impl SqlError {
         notice.0.severity = severity;
         notice
     }
+    /// 25006 for a command or a function that writes.
+    pub fn read_only(command: &str) -> Self {
+        Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {command} in a read-only transaction"))
+    }
     /// 0A000: `feature` has to wait. The message is "`feature` is not supported yet".
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))

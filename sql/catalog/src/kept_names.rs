@@ -25,6 +25,8 @@ const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 pub(super) struct Sources {
     /// Each table, and whether more than its rows counts.
     pub tables: Vec<(Table, bool)>,
+    /// The ids of the tables that count as having no parents.
+    pub detached: Vec<u32>,
     pub objects: Vec<Object>,
     pub sequences: Vec<Sequence>,
     pub system: BTreeSet<(&'static str, String)>,

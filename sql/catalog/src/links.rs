@@ -26,6 +26,10 @@ impl CatalogSnapshot {
         }
         found
     }
+    /// The table is a temporary table of another session. Statements on its parents leave its rows out.
+    pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
+        table.is_temporary() && *table.schema != *self.searched().temporary
+    }
     /// The foreign key of a partitioned table that a partition's foreign key stems from.
     pub fn inherited_key(
         &self,

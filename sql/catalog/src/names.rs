@@ -325,7 +325,8 @@ impl<'a> Wanted<'a> {
     }
 
     fn object(&mut self, object: &'a Object) {
-        if object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
+        let is_off = object.kind == ObjectKind::Rule && self.runs && self.snapshot.searched().actor.replica;
+        if is_off || object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
             return;
         }
         let is_unread = object.kind == ObjectKind::Function && !self.runs;
@@ -359,7 +360,10 @@ impl<'a> Wanted<'a> {
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
         if words.contains(cluster::FLAREDB) {
-            let views = words.iter().filter(|word| View::named(cluster::FLAREDB, word).is_some());
+            let views = words
+                .iter()
+                .filter(|word| View::named(cluster::FLAREDB, word).is_some() || *word == pg::check_table::NAME);
+            self.speaks |= words.contains(pg::check_table::NAME);
             self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
         }
         if ["nextval", "currval", "setval"].iter().any(|word| words.contains(*word)) && computes_sequence(text) {
@@ -410,6 +414,11 @@ impl<'a> Wanted<'a> {
         }
     }
 
+    /// The table's rows do not belong to its parents in a statement that runs.
+    fn is_detached(&self, table: &TableDescriptor) -> bool {
+        self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
+    }
+
     fn names(&self) -> SqlResult<Arc<Names>> {
         self.kept().map(|kept| Arc::clone(&kept.names))
     }
@@ -418,6 +427,7 @@ impl<'a> Wanted<'a> {
         let snapshot = self.snapshot;
         let sources = || Sources {
             tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
+            detached: self.tables.values().filter(|table| self.is_detached(table)).map(|table| table.id).collect(),
             objects: self.objects.values().copied().cloned().collect(),
             sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
             system: self.system.clone(),
@@ -442,6 +452,9 @@ impl<'a> Wanted<'a> {
             making.names.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
         }
         for (schema, name) in &self.system {
+            if *schema == cluster::FLAREDB {
+                making.names.add_own_schema(schema)?;
+            }
             let Some(view) = View::named(schema, name).filter(|_| *schema == cluster::FLAREDB) else {
                 making.names.add_relation(schema, name)?;
                 continue;
@@ -502,7 +515,7 @@ impl Making<'_> {
         let wanted = self.wanted;
         named.iter().filter_map(|id| wanted.tables.get(id)).try_for_each(|other| self.table(other))?;
         let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
-        let parents: Vec<&Table> = parents.copied().collect();
+        let parents: Vec<&Table> = parents.copied().filter(|_| !self.wanted.is_detached(table)).collect();
         parents.iter().try_for_each(|parent| self.table(parent))?;
         match self.wanted.named.contains(&table.id) || table.family.partitioned_by.is_some() {
             true => add(&mut self.names, table, self.wanted.snapshot)?,

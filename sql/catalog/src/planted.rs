@@ -14,6 +14,8 @@ pub enum Planted {
     RepeatUnknown,
     /// An UPDATE writes no entries of the new row into the secondary indexes.
     ForgetEntry,
+    /// An UPDATE leaves the entries of the old row in the secondary indexes.
+    KeepOldEntry,
     /// Who removes a key trusts that its lock kept children off until the commit: it may have gone with its leader.
     UnguardedParent,
     /// Whoever is first in an advisory lock's queue has it, whatever its record says: a queue is lost with its leader.

@@ -31,11 +31,13 @@ pub struct Actor {
     pub session_user: u32,
     /// The setting `row_security`. When it is off, a policy that would apply is an error.
     pub row_security: bool,
+    /// `session_replication_role` is `replica`: rules, ordinary triggers and foreign keys are off.
+    pub replica: bool,
 }
 
 impl Default for Actor {
     fn default() -> Self {
-        Actor { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true }
+        Actor { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true, replica: false }
     }
 }
 

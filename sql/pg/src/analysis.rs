@@ -251,6 +251,7 @@ impl Statement {
         base_type::retype(&mut query, names.catalog(), declared);
         base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut |query| check_elements(query, names));
+        each_query(&mut query, &mut |query| crate::compat::nested_domains::put_in(query, names.catalog()));
         json_rows::put_in(&mut query);
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;

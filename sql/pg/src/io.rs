@@ -8,6 +8,7 @@ use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, r
 
 use crate::{
     Facts, Names, calls,
+    compat::nested_domains,
     extensions::base_type::{catalog, forms},
     fifteen,
     here::Here,
@@ -64,12 +65,12 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     forms::fit(oid, value, type_mod)
 }
 
-/// 23514 for a value that a CHECK of its domain refuses.
+/// 23514 or 23502 for a value that its domain refuses, or the domain of one of its parts.
 pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {
         return Ok(());
     }
-    rupg_exec::input_failure(oid, value, &calls::about(facts, oid))?.map_or(Ok(()), Err)
+    nested_domains::violation(oid, value, &calls::about(facts, oid))?.map_or(Ok(()), Err)
 }
 
 /// The output function; `None` for NULL.

@@ -42,6 +42,7 @@ mod builtin;
 pub mod call_scope;
 mod calls;
 mod caseless;
+pub mod check_table;
 pub mod comment;
 mod compat;
 pub mod computation;

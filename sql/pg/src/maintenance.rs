@@ -3,23 +3,80 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ReindexObjectType};
 
-use crate::parsed::{parse, table_name as name};
+use crate::parsed::{not_yet, parse, table_name as name};
 
 /// A relation's schema, if one was said, and its name.
 pub type RelationName = (Option<String>, String);
 
 /// What such a statement names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kept {
-    /// A table, and some of its columns.
-    Table(RelationName, Vec<String>),
-    /// An index.
-    Index(RelationName),
-    /// All tables of a schema.
-    Schema(String),
+pub struct Kept {
+    /// A table.
+    pub table: RelationName,
+    /// Some of its columns.
+    pub columns: Vec<String>,
 }
 
-/// One of them.
+/// What REINDEX names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReindexScope {
+    /// An index.
+    Index(RelationName),
+    /// The indexes of a table.
+    Table(RelationName),
+    /// The indexes of all tables in a schema.
+    Schema(String),
+    /// The indexes of all tables in a database.
+    Database(Option<String>),
+    /// The indexes of the system tables of a database.
+    System(Option<String>),
+}
+
+/// REINDEX.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reindex {
+    /// What it rebuilds.
+    pub scope: ReindexScope,
+    /// Writers go on meanwhile.
+    pub concurrently: bool,
+}
+
+impl Reindex {
+    /// Reads a text that begins with REINDEX. 42601 with the position in bytes, 0A000 for the option TABLESPACE.
+    pub fn parse(text: &str) -> Result<Self> {
+        let Some(Node::ReindexStmt(reindex)) = parse(text)?.pop().map(|statement| statement.node) else {
+            return Err(Error::internal("not a REINDEX statement"));
+        };
+        let mut concurrently = false;
+        for option in reindex.params.iter().flatten() {
+            let Node::DefElem(option) = option else { continue };
+            let is_off = match &option.arg {
+                Some(Node::String(word)) => ["false", "off"].iter().any(|off| word.eq_ignore_ascii_case(off)),
+                value => matches!(value, Some(Node::Integer(0))),
+            };
+            match option.defname.as_deref().unwrap_or_default() {
+                "concurrently" => concurrently = !is_off,
+                "verbose" => {}
+                "tablespace" => return Err(not_yet("REINDEX with TABLESPACE")),
+                other => {
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized REINDEX option \"{other}\"")));
+                }
+            }
+        }
+        let relation = reindex.relation.as_deref().map(name).unwrap_or_default();
+        let other = reindex.name.as_deref().map(str::to_owned);
+        let scope = match reindex.kind {
+            ReindexObjectType::REINDEX_OBJECT_INDEX => ReindexScope::Index(relation),
+            ReindexObjectType::REINDEX_OBJECT_TABLE => ReindexScope::Table(relation),
+            ReindexObjectType::REINDEX_OBJECT_SCHEMA => ReindexScope::Schema(other.unwrap_or_default()),
+            ReindexObjectType::REINDEX_OBJECT_SYSTEM => ReindexScope::System(other),
+            _ => ReindexScope::Database(other),
+        };
+        Ok(Reindex { scope, concurrently })
+    }
+}
+
+/// VACUUM, ANALYZE, CLUSTER or CHECKPOINT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
     /// What CommandComplete says.
@@ -41,7 +98,7 @@ fn tables(relations: &[Option<Node>]) -> Vec<Kept> {
     let table = |node: &Option<Node>| match node {
         Some(Node::VacuumRelation(said)) => {
             let relation = said.relation.as_deref()?;
-            Some(Kept::Table(name(relation), said.va_cols.iter().filter_map(column).collect()))
+            Some(Kept { table: name(relation), columns: said.va_cols.iter().filter_map(column).collect() })
         }
         _ => None,
     };
@@ -66,24 +123,8 @@ impl Maintenance {
             Node::RepackStmt(cluster) => {
                 let relation = cluster.relation.as_deref().and_then(|said| said.relation.as_deref());
                 let kept: Vec<Kept> =
-                    relation.map(|relation| Kept::Table(name(relation), Vec::new())).into_iter().collect();
+                    relation.map(|relation| Kept { table: name(relation), columns: Vec::new() }).into_iter().collect();
                 said("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
-            }
-            Node::ReindexStmt(reindex) => {
-                let relation = reindex.relation.as_deref().map(name).unwrap_or_default();
-                let schema = reindex.name.as_deref().unwrap_or_default().to_owned();
-                let is_concurrent = |option: &Node| matches!(option, Node::DefElem(said) if said.defname.as_deref() == Some("concurrently"));
-                let alone = reindex.params.iter().flatten().any(is_concurrent).then_some("REINDEX CONCURRENTLY");
-                match reindex.kind {
-                    ReindexObjectType::REINDEX_OBJECT_INDEX => said("REINDEX", alone, vec![Kept::Index(relation)]),
-                    ReindexObjectType::REINDEX_OBJECT_TABLE => {
-                        said("REINDEX", alone, vec![Kept::Table(relation, Vec::new())])
-                    }
-                    ReindexObjectType::REINDEX_OBJECT_SCHEMA => {
-                        said("REINDEX", Some("REINDEX SCHEMA"), vec![Kept::Schema(schema)])
-                    }
-                    _ => said("REINDEX", Some("REINDEX DATABASE"), Vec::new()),
-                }
             }
             _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
         }
@@ -99,12 +140,13 @@ mod tests {
         let kept = |text: &str| Maintenance::parse(text).unwrap().kept;
         let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
-            Kept::Table((schema.map(str::to_owned), name.to_owned()), columns)
+            Kept { table: (schema.map(str::to_owned), name.to_owned()), columns }
         };
         assert_eq!(kept("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
-        assert_eq!(kept("reindex index concurrently i"), [Kept::Index((None, "i".into()))]);
+        let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };
+        assert_eq!(Reindex::parse("reindex index concurrently i").unwrap(), reindex);
         assert_eq!(kept("cluster t using i"), [table(None, "t", &[])]);
-        assert_eq!(Maintenance::parse("reindex t").unwrap_err().state().as_str(), "42601");
+        assert_eq!(Reindex::parse("reindex t").unwrap_err().state().as_str(), "42601");
         assert_eq!(Maintenance::parse("cluster").unwrap().alone, Some("CLUSTER"));
     }
 }

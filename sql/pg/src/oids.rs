@@ -19,6 +19,8 @@ pub const OWNER: u32 = 10;
 /// `pg_namespace.oid` of `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13_207;
 pub(crate) const INFORMATION_SCHEMA_NAME: &str = "information_schema";
+/// `pg_namespace.oid` of the schema with FlareDB's own views and functions.
+pub(crate) const FLAREDB: u32 = 16_099;
 /// `pg_language.oid` of functions in C.
 pub(crate) const C: u32 = 13;
 /// Of functions in SQL.

@@ -17,7 +17,9 @@ use rupg_types::{
 };
 
 use crate::{
-    Host, Names, SqlState, caseless, extensions, fifteen, interrupt,
+    Host, Names, SqlState, caseless, check_table,
+    compat::nested_domains,
+    extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
     json_subscripts,
     oids::OWN_FUNCTIONS,
@@ -98,6 +100,8 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (1172, Run::Fifteen(|arguments| fifteen::interval_field(arguments, false))),
     (6204, Run::Fifteen(|arguments| fifteen::interval_field(arguments, true))),
     (3082, Run::Set(|_| extensions::available())),
+    (nested_domains::CHECK_FUNCTION, Run::Called(nested_domains::check)),
+    (check_table::OID, Run::SessionSet(check_table::faults)),
     (3423, Run::SessionSet(partition_tree::tree)),
     (3424, Run::SessionSet(partition_tree::root)),
     (3425, Run::SessionSet(partition_tree::ancestors)),
@@ -242,6 +246,7 @@ pub(crate) fn register() {
             });
         }
         standard::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
     });
 }

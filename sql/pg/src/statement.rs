@@ -110,6 +110,8 @@ pub struct Write {
     pub conflict: Option<Conflict>,
     /// The table is a view, whose INSTEAD OF trigger takes the rows.
     pub instead: bool,
+    /// It may write rows of the table's partitions or inheritance children.
+    pub descends: bool,
     /// What it may do to rows: the actions of MERGE, the update of ON CONFLICT, otherwise `kind` alone.
     pub events: Vec<WriteKind>,
 }
@@ -225,6 +227,17 @@ impl Statement {
         calls
     }
 
+    /// Oids of the relations whose rows it writes or locks.
+    pub fn written_or_locked(&self) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        visit(&self.query, &mut |query| {
+            let marked = query.row_marks.iter().filter_map(|mark| query.relations.get(mark.relation));
+            found.extend(marked.map(|relation| relation.oid));
+            found.extend(query.write.as_ref().map(|write| write.table));
+        });
+        found
+    }
+
     /// Names of the functions that it calls.
     pub fn functions(&self) -> impl Iterator<Item = &'static str> {
         let name = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).map(|row| row.name);
@@ -249,7 +262,7 @@ impl Statement {
     }
 
     /// PostgreSQL's name of a statement that writes or locks rows.
-    pub(crate) fn writing_command(&self) -> Option<&'static str> {
+    pub fn writing_command(&self) -> Option<&'static str> {
         use rupg_sql::nodes::LockClauseStrength as Lock;
         let lock = self.query.row_marks.first().map(|mark| crate::compat::wait_policy::split(mark.strength).0);
         Some(match (self.query.write.as_ref().map(|write| write.kind), lock) {
@@ -285,6 +298,7 @@ impl Statement {
         Some(Write {
             conflict,
             instead: write.instead,
+            descends: self.writes_family() || self.routes(),
             kind: write.kind,
             table: write.table,
             updated: write.updated.iter().filter_map(|at| usize::try_from(at - 1).ok()).collect(),

@@ -203,6 +203,15 @@ impl Names {
         self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
     }
 
+    /// Adds the schema of FlareDB's own views and functions, unless a schema has its name.
+    pub fn add_own_schema(&mut self, name: &str) -> Result<()> {
+        let others = self.catalog().next_oid();
+        self.catalog_mut().set_next_oid(oids::FLAREDB);
+        self.system_schema(name)?;
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
+    }
+
     /// Adds a relation of PostgreSQL 15 that the engine does not have, with all that it is made of. Nothing happens where there is none of the
     /// name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {

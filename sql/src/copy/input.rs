@@ -41,7 +41,7 @@ pub struct Input {
     computed: (Vec<(usize, Scalar)>, i64),
     /// Columns that a sequence fills, each with what it makes of a row that holds the sequence's value.
     drawn: Vec<(usize, Scalar)>,
-    /// Rows are whole, and checked against it.
+    /// Whole rows are checked against it as they are read, so that an error names its line.
     target: Option<Target>,
     source: Source,
     /// Number of the line or tuple read last, from 1.
@@ -135,7 +135,9 @@ impl Input {
                 }
             }
         }
-        input.target = Some(target);
+        // Conditions have to wait for the values of sequences.
+        let has_conditions = !target.checks.is_empty() || target.table.family.partition.is_some();
+        input.target = (input.drawn.is_empty() || !has_conditions).then_some(target);
         Ok(input)
     }
 
@@ -151,9 +153,9 @@ impl Input {
     pub fn drawn(&self) -> &[(usize, Scalar)] {
         &self.drawn
     }
-    /// False when a CHECK constraint has to wait for the values of sequences. The writer checks the rows then.
-    pub fn checks_rows(&self) -> bool {
-        self.drawn.is_empty() || self.table.checks.is_empty()
+    /// Stops checking rows as they are read. The writer checks each row in any case, and may name its line by [`Input::in_line`].
+    pub fn skip_checks(&mut self) {
+        self.target = None;
     }
     /// Adds a chunk. All rows of the one before must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
@@ -191,7 +193,7 @@ impl Input {
     }
 
     /// The same with the line's text.
-    fn in_line(&self, error: SqlError) -> SqlError {
+    pub fn in_line(&self, error: SqlError) -> SqlError {
         match self.source {
             Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), shown(&self.text))),
             Source::Tuples(_) => self.placed(error),
@@ -274,7 +276,7 @@ impl Input {
         if fields.len() > self.columns.len() {
             return Err(self.in_line(bad_format("extra data after last expected column")));
         }
-        if let Some(target) = self.target.as_ref().filter(|_| self.checks_rows()) {
+        if let Some(target) = &self.target {
             target.check_row(&row).map_err(|error| self.in_line(error))?;
         }
         Ok(row)

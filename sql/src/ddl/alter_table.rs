@@ -240,6 +240,7 @@ async fn change_with_heirs(
     for heir in below.into_iter().filter(|_| !altering.only) {
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
+        super::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
         notices.extend(heirs::merge(pending, &before, action, &heir));
         if let Some(action) = heirs::followed(&pending.catalog, action, (table, &now), &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);

@@ -64,6 +64,7 @@ pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTabl
         table = partitioned(pending, &table, by)?;
     }
     if !parents.is_empty() {
+        super::inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
         if create.bound.is_none() {
             let columns = Vec::from_iter(create.columns.iter().map(|column| column.name.clone()));
             let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
@@ -587,11 +588,7 @@ fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescript
             return wrong(format!("column \"{}\" in child table must be marked NOT NULL", column.name));
         }
     }
-    match parent.checks.iter().find(|check| !check.no_inherit && !table.checks.iter().any(|own| own.name == check.name))
-    {
-        Some(missing) => wrong(format!("child table is missing constraint \"{}\"", missing.name)),
-        None => Ok(()),
-    }
+    super::inherited_constraints::check(&pending.catalog, table, parent)
 }
 
 /// Unique constraints of a partitioned table that one of its partitions does not have.
@@ -599,21 +596,22 @@ fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index:
     let names = |of: &TableDescriptor, columns: &[usize]| -> Vec<String> {
         columns.iter().map(|at| of.columns[*at].name.clone()).collect()
     };
-    let own = table.indexes.iter().filter(|index| index.unique);
-    let own = own.map(|index| names(table, &index.columns.iter().map(|column| column.at).collect::<Vec<_>>()));
-    let key = table.primary_key.iter().map(|_| names(table, &table.key));
-    let own: Vec<Vec<String>> = own.chain(key).collect();
-    let key = parent.primary_key.iter().map(|_| (names(parent, &parent.key), true));
-    let constraints = parent.indexes.iter().filter(|index| index.constraint).map(|index| {
-        (names(parent, &index.columns.iter().map(|column| column.at).collect::<Vec<_>>()), index.nulls_distinct)
-    });
-    let missing = key.chain(constraints).filter(|(columns, _)| !own.contains(columns));
-    let unique = |(columns, nulls_distinct): (Vec<String>, bool)| index::Unique {
+    let keys = |of: &TableDescriptor, all: bool| {
+        let indexes = of.public_indexes().filter(|index| index.constraint || (all && index.unique)).map(|index| {
+            let columns = Vec::from_iter(index.columns.iter().map(|column| column.at));
+            (names(of, &columns), index.nulls_distinct, index.deferral)
+        });
+        Vec::from_iter(of.primary_key.iter().map(|_| (names(of, &of.key), true, Deferral::Never)).chain(indexes))
+    };
+    let own = keys(table, true);
+    let missing =
+        keys(parent, false).into_iter().filter(|key| !own.iter().any(|own| (&own.0, own.1) == (&key.0, key.1)));
+    let unique = |(columns, nulls_distinct, deferral): (Vec<String>, bool, Deferral)| index::Unique {
         name: None,
         columns: columns.iter().filter_map(|name| table.position(name)).collect(),
         included: Vec::new(),
         nulls_distinct,
-        deferral: Deferral::Never,
+        deferral,
         primary: false,
     };
     missing.map(unique).collect()

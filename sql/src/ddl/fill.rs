@@ -20,7 +20,7 @@ use catalog::{
 use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
 use proto::{KeyRange, Timestamp};
 
-use super::index::not_created;
+use super::{index::not_created, reindex::Rebuild};
 use crate::{
     codec::{Entry, IndexCodec, TableCodec, row::Stored},
     dml::{
@@ -144,6 +144,10 @@ pub async fn beside_writers(gateway: &Gateway, table: &Table, index: u32, backen
     loop {
         others_first().await;
         match fill_batch(gateway, &target, codec, &rest, rows).await {
+            // A writer that removed one of two duplicates has deleted the entry of the other one.
+            Ok(None) if codec.descriptor.unique => {
+                return Box::pin(Rebuild { target: &target, index: codec }.beside_writers(gateway)).await;
+            }
             Ok(None) => return Ok(()),
             Ok(Some((last, count))) => {
                 backend.progresses(count, 0);

@@ -12,7 +12,7 @@
 //!   4. it becomes public: now it is read
 //! ```
 //!
-//! If the gateway dies on the way, an index stays that is not public; DROP INDEX takes it away, as PostgreSQL's.
+//! If the gateway dies on the way, an index stays that is not public; DROP INDEX takes it away, and REINDEX completes it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -330,7 +330,7 @@ pub async fn fill_in(
 }
 
 /// Says how far the index with this id is, of whichever kind.
-fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
+pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
     table
         .indexes
         .iter_mut()
@@ -385,7 +385,7 @@ pub async fn build_concurrently(
 
 /// Changes a table's descriptor in a transaction of its own; the table, and the catalog version to publish. 40001 when it is not of
 /// version `expected` any more.
-async fn change(
+pub(super) async fn change(
     gateway: &Gateway,
     id: u32,
     expected: Option<u64>,

@@ -26,10 +26,7 @@ use kv::{ScanOptions, Txn};
 use super::{Pending, check::Check, constraint::Alone, index::not_created};
 use crate::{
     codec::TableCodec,
-    dml::{
-        BulkWriter, Certainty, Target,
-        target::{Change, contains_null},
-    },
+    dml::{BulkWriter, Certainty, Target, target::Change},
     gateway::Gateway,
     row_engine::{Draws, Expression},
     scalar::{Env, Scalar},
@@ -118,10 +115,13 @@ pub async fn rewrite(
     let mut copier = Copier::new((gateway, &alone.backend), old, rewrite, alone.settings.clone());
     let copied = async {
         copier.copy(&reader).await?;
-        match &alone.late_lock {
-            Some(lock) => copier.follow(reader, lock).await,
-            None => Ok(()),
+        if let Some(lock) = &alone.late_lock {
+            copier.follow(reader, lock).await?;
         }
+        for index in &copier.target.table.indexes {
+            super::validate::unique(gateway, &copier.target.table, index).await?;
+        }
+        Ok(())
     };
     let copied = alone.guard.run(Box::pin(copied)).await;
     alone.late_lock.iter().for_each(|lock| lock.fence.wants(None));
@@ -145,7 +145,6 @@ pub(super) struct Copier<'a> {
     from: TableCodec,
     target: Target,
     sources: Vec<Source>,
-    checks: Vec<Check>,
     settings: FormatSettings,
     /// For each source, the values of its sequence that are not used yet, the next one last.
     drawn: Vec<Vec<i64>>,
@@ -161,9 +160,9 @@ impl<'a> Copier<'a> {
         let Rewrite { mut new, sources, checks, .. } = rewrite;
         // Every row has all of its columns now.
         new.columns.iter_mut().for_each(|column| column.missing = None);
-        let (from, target) = (TableCodec::new(old), Target::new(Arc::new(new)));
+        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
         let drawn = vec![Vec::new(); sources.len()];
-        Copier { gateway, backend, old, from, target, sources, checks, settings, drawn }
+        Copier { gateway, backend, old, from, target, sources, settings, drawn }
     }
 
     /// Copies all rows of a snapshot.
@@ -177,8 +176,7 @@ impl<'a> Copier<'a> {
             }
             for (key, value) in &page.rows {
                 let made = self.converted(key, value).await?;
-                let (key, value) = (self.target.codec.key(&made)?, self.target.codec.value(&made)?);
-                writer.push(key, value, &made).await.map_err(not_created)?;
+                writer.push(&made).await.map_err(not_created)?;
             }
             self.backend.progresses(page.rows.len(), 0);
         }
@@ -295,7 +293,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// The new form of a stored row. 23502, 23514.
+    /// The new form of a stored row.
     async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
         for (at, source) in self.sources.iter().enumerate() {
@@ -305,16 +303,6 @@ impl<'a> Copier<'a> {
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.computed(source, &row)?,
             });
-        }
-        let new = &self.target.table;
-        if let Some(at) = new.columns.iter().zip(&made).position(|(column, value)| !column.nullable && value.is_null())
-        {
-            return Err(contains_null(new, at));
-        }
-        for check in &self.checks {
-            if !check.holds(&made)? {
-                return Err(violated(new, &check.name));
-            }
         }
         Ok(made)
     }
@@ -341,10 +329,4 @@ async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>)
         catalog::types::PgType::Int4 => Datum::Int4(value as i32),
         _ => Datum::Int8(value),
     })
-}
-
-/// 23514 for a row that was there before its constraint.
-pub fn violated(table: &TableDescriptor, name: &str) -> SqlError {
-    let message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
-    SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name).with_constraint(name)
 }

@@ -9,10 +9,10 @@ use kv::{ScanOptions, Txn};
 use super::{constraint::Alone, index::not_created};
 use crate::{
     codec::TableCodec,
-    ddl::{check::Check, rewrite::violated},
+    ddl::check::Check,
     dml::{
-        foreign::{Parents, child_values, orphan, parent_values},
-        target::contains_null,
+        foreign::{orphan, orphans},
+        target::{contains_null, violated_by_some_row},
         unique::all_distinct,
     },
     gateway::Gateway,
@@ -43,18 +43,8 @@ pub async fn first_orphan(
     let (txn, codec) = (alone.reader(gateway, &read, "a FOREIGN KEY constraint").await?, TableCodec::new(child));
     let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
     while let Some(page) = alone.guard.run(async { Ok(scan.next_page().await?) }).await? {
-        let mut open = Vec::new();
-        for (row_key, value) in page.rows {
-            let Some(values) = child_values(key, &codec.decode(&row_key, &value)?) else { continue };
-            let Some(wanted) = parent_values((child, parent), key, &values)? else { return Ok(Some(values)) };
-            open.push((wanted, values));
-        }
-        for (holder, key) in &holders {
-            let wanted = Vec::from_iter(open.iter().map(|(wanted, _)| wanted.clone()));
-            let mut found = Parents::new(holder, key)?.present(&txn, &wanted).await?.into_iter();
-            open.retain(|_| found.next() != Some(true));
-        }
-        if let Some((_, values)) = open.into_iter().next() {
+        let rows = page.rows.iter().map(|(key, value)| codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
+        if let Some(values) = orphans(|_| &txn, catalog, (child, parent), key, &rows).await?.into_iter().next() {
             return Ok(Some(values));
         }
     }
@@ -78,7 +68,7 @@ pub async fn check(txn: &Txn, table: &Table, check: &Check) -> SqlResult<()> {
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             if !check.holds(&codec.decode(&key, &value)?)? {
-                return Err(violated(table, &check.name));
+                return Err(violated_by_some_row(table, &check.name));
             }
         }
     }

@@ -88,6 +88,7 @@ pub struct BulkWriter {
 impl BulkWriter {
     /// Into the storage id of `target`.
     pub fn new(client: Client, target: Target) -> Self {
+        tracing::trace!(write_path = "bulk load");
         let target = Arc::new(target);
         let loader = |distinct, chunk_bytes| Loader::new(client.clone(), Arc::clone(&target), distinct, chunk_bytes);
         let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
@@ -102,8 +103,10 @@ impl BulkWriter {
         &self.target
     }
 
-    /// Adds a row, which has this key and this value. 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.
-    pub async fn push(&mut self, key: Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
+    /// Adds a row. Fails as [`Target::check_row`] does, and with 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.
+    pub async fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
+        self.target.check_row(row)?;
+        let (key, value) = (self.target.codec.key(row)?, self.target.codec.value(row)?);
         self.blocks.see(row);
         if self.rows.push(&key, &value) {
             self.rows.advance().await?;

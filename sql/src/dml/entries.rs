@@ -80,7 +80,7 @@ impl Target {
                         None => new.push(New { entry, row: &change.row }),
                     }
                 }
-                for key in gone.into_keys() {
+                for key in gone.into_keys().filter(|_| !plant.has(Planted::KeepOldEntry)) {
                     txn.delete(key.clone())?;
                     touched.push(key);
                 }

@@ -1,7 +1,12 @@
 //! Writing rows: the sinks of INSERT, UPDATE, DELETE and COPY.
 //!
-//! A sink takes rows of datums in the descriptor's column order, checks what PostgreSQL checks (NOT NULL, the primary key), and
-//! puts them into the transaction's buffer. Where the rows come from (a key plan, a query, COPY's lines) is not its affair.
+//! A sink takes rows of datums in the descriptor's column order. Where the rows come from is not its affair:
+//!
+//! ```text
+//!   key plans, both engines, COPY, foreign-key actions ─► Target::{insert, update} ─┬─► Target::check_row, unique indexes
+//!   bulk loads, table rewrites ─────────────────────────► BulkWriter::push ─────────┘
+//!   at the end of the statement, or at COMMIT ──────────► Integrity: foreign keys, deferrable unique constraints
+//! ```
 
 pub mod bulk;
 pub mod conflict;

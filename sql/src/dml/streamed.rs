@@ -25,7 +25,7 @@ use catalog::{
 use kv::{RowLockMode, Savepoint, Txn};
 
 use super::{
-    BulkWriter, Loads, Target,
+    Loads, Target,
     foreign::Later,
     locking::{MAX_ROUNDS, changed_since, restless},
     target::Change as RowChange,
@@ -92,7 +92,11 @@ impl Streamed<'_> {
                 load = session.begin_load(&target.table, !work.eager).await?;
             }
             match &mut load {
-                Some(writer) => push_all(writer, &rows).await?,
+                Some(writer) => {
+                    for row in &rows {
+                        writer.push(row).await?;
+                    }
+                }
                 None => target.insert(self.txn(), &rows, certainty).await?,
             }
             work.reader.wrote(Counter::Inserted, &target.table, rows.len());
@@ -195,16 +199,6 @@ impl Seen {
             false => Ok(()),
         }
     }
-}
-
-async fn push_all(writer: &mut BulkWriter, rows: &[Vec<Datum>]) -> SqlResult<()> {
-    for row in rows {
-        let target = writer.target();
-        target.check_row(row)?;
-        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
-        writer.push(key, value, row).await?;
-    }
-    Ok(())
 }
 
 /// Adds the rows of a batch, with what the table adds to them.

@@ -1,4 +1,4 @@
-//! A table that rows are written to.
+//! A table that rows are written to. Every new row passes [`Target::check_row`] on its way into a transaction or a bulk load.
 
 use std::sync::Arc;
 
@@ -37,6 +37,19 @@ pub struct Target {
     pub checks: Vec<Check>,
     /// What all rows of a partition are.
     partition: Option<Check>,
+    /// The rows are stored rows in a new form. Errors are worded as those of ALTER TABLE.
+    is_rewrite: bool,
+}
+
+/// A constraint on single rows that a row does not meet.
+#[derive(Clone, Copy, Debug)]
+pub enum Violation<'a> {
+    /// NOT NULL of the column at this position.
+    NotNull(usize),
+    /// The CHECK constraint of this name.
+    Check(&'a str),
+    /// The bound of the partition.
+    Partition,
 }
 
 /// A row that UPDATE changes.
@@ -56,7 +69,13 @@ impl Target {
         let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
         let (checks, partition) = Check::of(&table);
-        Target { codec: TableCodec::new(&table), indexes, checks, partition, table }
+        Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
+    }
+
+    /// For the copy of a table's rows that a schema change makes. Of the conditions on rows, only `checks` may have become false.
+    pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
+        tracing::trace!(write_path = "rewrite");
+        Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
     }
 
     /// Makes room in the transaction's memory, if that is needed; 23505 for a new key that turns out to exist.
@@ -192,31 +211,35 @@ impl Target {
         }
     }
 
-    /// 23502 for a NULL where none may be, 23514 for a CHECK that is false.
-    pub fn check_row(&self, row: &[Datum]) -> SqlResult<()> {
-        let null = |(column, datum): &(&catalog::ColumnDescriptor, &Datum)| !column.nullable && datum.is_null();
-        match self.table.columns.iter().zip(row).find(null) {
-            Some((column, _)) => {
-                return Err(not_null(&self.table, &column.name).with_detail(failing_row(&self.table, row)));
-            }
-            None => self.checks.iter().try_for_each(|check| self.check_one(check, row))?,
-        }
-        match &self.partition {
-            Some(partition) if !partition.holds(row)? => Err(outside(&self.table, row)),
-            _ => Ok(()),
-        }
+    /// The constraints that a row does not meet, in PostgreSQL's order. The error is that of a condition whose evaluation has failed.
+    pub fn violations<'a>(&'a self, row: &'a [Datum]) -> impl Iterator<Item = (Violation<'a>, Option<SqlError>)> {
+        let columns = self.table.columns.iter().zip(row).enumerate();
+        let nulls = columns.filter(|(_, (column, value))| !column.nullable && value.is_null());
+        let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
+        let conditions = checks.chain(self.partition.iter().map(|bound| (Violation::Partition, bound)));
+        let failed = conditions.filter_map(move |(violation, check)| match check.holds(row) {
+            Ok(true) => None,
+            other => Some((violation, other.err())),
+        });
+        nulls.map(|(at, _)| (Violation::NotNull(at), None)).chain(failed)
     }
 
-    fn check_one(&self, check: &Check, row: &[Datum]) -> SqlResult<()> {
-        if check.holds(row)? {
-            return Ok(());
-        }
-        let (table, name) = (&self.table, &check.name);
-        let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
-        Err(SqlError::new(SqlState::CHECK_VIOLATION, message)
-            .with_detail(failing_row(table, row))
-            .with_table(&table.schema, &table.name)
-            .with_constraint(name))
+    /// 23502 for a NULL where none may be, 23514 for a CHECK that is false and for a row outside of its partition.
+    pub fn check_row(&self, row: &[Datum]) -> SqlResult<()> {
+        let (table, Some((violation, error))) = (&self.table, self.violations(row).next()) else { return Ok(()) };
+        Err(error.unwrap_or_else(|| match violation {
+            Violation::NotNull(at) if self.is_rewrite => contains_null(table, at),
+            Violation::Check(name) if self.is_rewrite => violated_by_some_row(table, name),
+            Violation::NotNull(at) => not_null(table, &table.columns[at].name).with_detail(failing_row(table, row)),
+            Violation::Check(name) => {
+                let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
+                SqlError::new(SqlState::CHECK_VIOLATION, message)
+                    .with_detail(failing_row(table, row))
+                    .with_table(&table.schema, &table.name)
+                    .with_constraint(name)
+            }
+            Violation::Partition => outside(table, row),
+        }))
     }
 
     /// 23505 for a row whose key exists.
@@ -303,6 +326,12 @@ pub fn contains_null(table: &TableDescriptor, at: usize) -> SqlError {
     SqlError::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&table.schema, &table.name).with_column(column)
 }
 
+/// 23514 for a stored row that violates a CHECK constraint.
+pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
+    let message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
+    SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name).with_constraint(name)
+}
+
 /// A value as messages show it.
 pub(super) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
@@ -316,7 +345,8 @@ pub(super) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String
     out
 }
 
-fn failing_row(table: &TableDescriptor, row: &[Datum]) -> String {
+/// The detail of an error about a row.
+pub fn failing_row(table: &TableDescriptor, row: &[Datum]) -> String {
     let values: Vec<String> = table.visible().map(|(at, column)| shown(&row[at], column)).collect();
     format!("Failing row contains ({}).", values.join(", "))
 }

@@ -13,7 +13,7 @@
 //!
 //! Who has a value and removes it need not look. A serializable transaction has one snapshot only: what comes after it is 40001.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
 use catalog::{
@@ -75,27 +75,39 @@ fn values_of(index: &IndexDescriptor, row: &[Datum]) -> Vec<Datum> {
 
 /// 23505 for a value that several rows have in a complete index, 23502 for a NULL in a primary key's. All of it is read.
 pub async fn all_distinct(txn: &Txn, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
+    each_violation(txn, table, index, ControlFlow::Break).await?.map_or(Ok(()), Err)
+}
+
+/// Hands each error of [`all_distinct`] to `report`, and returns what that breaks with.
+pub async fn each_violation<B>(
+    txn: &Txn,
+    table: &Table,
+    index: &IndexDescriptor,
+    mut report: impl FnMut(SqlError) -> ControlFlow<B>,
+) -> SqlResult<Option<B>> {
     let codec = IndexCodec::new(table, index);
     let mut scan = txn.scan(ScanOptions { range: codec.form().range(), ..Default::default() });
     let mut before = None;
     while let Some(page) = scan.next_page().await? {
         for (key, _) in page.rows {
             let values = codec.values(&key)?;
-            let null = values.iter().position(Datum::is_null);
-            if let Some(place) = null.filter(|_| index.primary) {
-                return Err(super::target::contains_null(table, codec.form().position(place)));
+            let error = match values.iter().position(Datum::is_null) {
+                Some(place) if index.primary => super::target::contains_null(table, codec.form().position(place)),
+                Some(_) if index.nulls_distinct => continue,
+                _ => {
+                    let value = codec.form().key_of(&values)?;
+                    if before.replace(value.clone()) != Some(value) {
+                        continue;
+                    }
+                    Target::new(Table::clone(table)).duplicate_key(&key)
+                }
+            };
+            if let ControlFlow::Break(result) = report(error) {
+                return Ok(Some(result));
             }
-            if null.is_some() && index.nulls_distinct {
-                continue;
-            }
-            let value = codec.form().key_of(&values)?;
-            if before.as_ref() == Some(&value) {
-                return Err(Target::new(Table::clone(table)).duplicate_key(&key));
-            }
-            before = Some(value);
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// The first two entries of the first of these values that has more than one.

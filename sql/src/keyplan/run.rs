@@ -255,6 +255,7 @@ impl RangeScan {
 
 /// Runs a write: rows go into the transaction's buffer; RETURNING's values come back.
 pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
+    tracing::trace!(write_path = "key plan");
     match plan {
         KeyPlan::Insert(plan) => insert(plan, work).await,
         KeyPlan::Modify(modified) => {

@@ -227,22 +227,20 @@ async fn stream_one(
     session: Option<&mut dyn Loads>,
 ) -> SqlResult<usize> {
     let table = &change.table;
-    let is_generated = table.columns.iter().any(|column| column.generated.is_some());
-    let assigned: Vec<usize> = match change.kind {
-        WriteKind::Delete => Vec::new(),
-        // What is generated hangs on the others.
-        _ if is_generated => table.visible().map(|(at, _)| at).collect(),
-        _ => binder::in_order(&change.assigned),
-    };
-    let inserts = change.kind == WriteKind::Insert;
-    let new = if inserts { New::All } else { New::Assigned(&assigned) };
     let named = context.tables.iter().find(|(oid, _)| tree.relations.first().is_some_and(|named| named.oid == *oid));
     let named = named.filter(|_| context.member.is_some()).map_or(table, |(_, named)| named);
+    // Generated columns depend on the other columns.
+    let assigns_all = change.kind != WriteKind::Delete && table.columns.iter().any(|column| column.generated.is_some());
+    // The new values come in the column order of the named table, which need not be that of a member.
+    let columns = named.visible().filter_map(|(_, column)| table.position(&column.name));
+    let assigned = Vec::from_iter(columns.filter(|at| assigns_all || change.assigned.contains(at)));
+    let new = if change.kind == WriteKind::Insert { New::All } else { New::Assigned(&assigned) };
     let plan = binder::write(context, tree, named, new)?;
     let target = Target::new(Arc::clone(table));
     if work.links.is_some() {
         work.reader.txn(table.storage_id).guard_spills();
     }
+    tracing::trace!(write_path = "column stream");
     let streamed = Streamed { plan: &plan, work, reader, target: &target, has_written };
     match change.kind {
         WriteKind::Insert => streamed.insert(session).await,

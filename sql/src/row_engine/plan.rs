@@ -357,8 +357,7 @@ impl RowChange {
             let indexes = table.indexes.iter().filter(|index| is_named(&index.name)).map(|index| index.id);
             (Arbiters { key, indexes: indexes.chain(special).collect() }, conflict.updates)
         };
-        let inserts = write.kind == WriteKind::Insert && table.family.partitioned_by.is_none();
-        let members = families.get(&write.table).filter(|_| !inserts);
+        let members = families.get(&write.table).filter(|_| write.descends);
         let members = members.map_or_else(|| vec![write.table], Vec::clone);
         Ok(RowChange {
             kind: write.kind,

@@ -49,6 +49,7 @@ pub(super) async fn run(
     tables: &mut Tables,
     work: &Work<'_>,
 ) -> SqlResult<(usize, pg::Rows)> {
+    tracing::trace!(write_path = if run.columns.is_some() { "columns" } else { "rows" });
     let named = Member::named(change);
     run.begin_events(change.events.iter().map(|kind| change.event(*kind)).collect()).await?;
     let rows = match change.kind {

@@ -64,6 +64,7 @@ impl Session {
                 }
                 Ok(void())
             }
+            pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             "pg_stat_reset" | "pg_stat_statements_reset" => {
                 self.reset_statistics(name, arguments).await.map(|()| void())

@@ -212,10 +212,7 @@ impl Session {
         called: Called,
         within: Within,
     ) -> SqlResult<(pg::Rows, u64)> {
-        if plan.changes().next().is_some() && self.open(false)?.read_only {
-            let message = "cannot change rows in a read-only transaction";
-            return Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
-        }
+        self.admit_row_plan(&plan)?;
         plan.check_populated()?;
         let (reader, filling) = match within.scope.snapshot() {
             Some(shared) => (self.shared_reader(shared).await?, None),

@@ -137,16 +137,7 @@ impl Session {
         for mode in modes {
             match mode {
                 TransactionMode::AccessMode(access) => {
-                    let open = self.open(false)?;
-                    let read_only = *access == TransactionAccessMode::ReadOnly;
-                    if open.past.is_some() && !read_only {
-                        return Err(SqlError::syntax("a transaction AS OF SYSTEM TIME is read-only"));
-                    }
-                    if open.near && !read_only {
-                        let message = "transaction read-write mode must be set before any query";
-                        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-                    }
-                    open.read_only = read_only;
+                    self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
                 }
                 TransactionMode::IsolationLevel(level) => self.set_isolation(Isolation::named(level_name(level))?)?,
             }
@@ -501,13 +492,7 @@ impl Session {
     /// 25006 and 42501.
     async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
-        let open = self.open(false)?;
-        if open.read_only {
-            return Err(SqlError::new(
-                SqlState::READ_ONLY_SQL_TRANSACTION,
-                "cannot change the schema in a read-only transaction",
-            ));
-        }
+        self.admit_write("a schema change", false)?;
         statement.authorize(&self.snapshot())
     }
 

@@ -11,7 +11,7 @@ use catalog::{
 use futures::FutureExt;
 use pg::ddl::SetConstraints;
 
-use super::{Session, TransactionStatus, portal::Running, run::guarded, settings::REPLICATION_ROLE};
+use super::{Session, TransactionStatus, portal::Running, run::guarded};
 use crate::dml::{Integrity, Links};
 
 impl Session {
@@ -19,7 +19,7 @@ impl Session {
     pub(super) fn links(&mut self, sql: &str) -> SqlResult<Links> {
         let locking = self.locking(sql)?;
         let catalog = self.snapshot();
-        let replica = self.settings.show(REPLICATION_ROLE)? == "replica";
+        let replica = self.settings.actor().replica;
         Ok(Links { catalog, locking, replica, deferred: Arc::clone(&self.open(false)?.deferred) })
     }
 

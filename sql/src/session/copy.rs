@@ -170,7 +170,7 @@ impl CopyIn {
     /// What goes wrong with a row in bulk is said with its line, if it need not wait for others.
     fn rows_at_once(&self) -> usize {
         match &self.sink {
-            Sink::Bulk(_) if self.drawn.is_empty() => 1,
+            Sink::Bulk(_) if self.drawn.is_empty() && self.target.table.foreign_keys.is_empty() => 1,
             Sink::Bulk(_) | Sink::Buffer => ROWS_AT_ONCE,
             Sink::Undecided => staging::LEAST_ROWS,
             Sink::Insert(inserts) => inserts.rows_at_once(),
@@ -317,12 +317,8 @@ impl Session {
         self.catalog.held().await?;
         let (table, snapshot) = self.entered(named, &copy.what.columns).await?;
         self.txn().await?;
-        let open = self.open(false)?;
-        if open.read_only {
-            let message = "cannot execute COPY FROM in a read-only transaction";
-            return Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
-        }
-        let now_us = open.now_us;
+        self.admit_write("COPY FROM", table.is_temporary())?;
+        let now_us = self.open(false)?.now_us;
         let target = Target::new(Arc::clone(&table));
         let is_partitioned = table.family.partitioned_by.is_some();
         let inserts = is_partitioned || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
@@ -461,15 +457,18 @@ impl Session {
                 row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
+        let is_line_by_line = copy.rows_at_once() == 1;
+        if is_line_by_line {
+            copy.input.skip_checks();
+        }
         match &mut copy.sink {
             Sink::Bulk(writer) => {
                 for row in &rows {
-                    if !copy.input.checks_rows() {
-                        copy.target.check_row(row)?;
-                    }
-                    let key = copy.target.codec.key(row).map_err(|error| copy.input.placed(error))?;
-                    let value = copy.target.codec.value(row).map_err(|error| copy.input.placed(error))?;
-                    writer.push(key, value, row).await?;
+                    writer.push(row).await.map_err(|error| {
+                        let is_of_line =
+                            is_line_by_line && rows.len() == 1 && error.sqlstate != SqlState::UNIQUE_VIOLATION;
+                        if is_of_line { copy.input.in_line(error) } else { error }
+                    })?;
                 }
             }
             _ => self.copy_buffer(&copy.target, &rows, copy.single).await?,
@@ -525,6 +524,7 @@ impl Session {
     }
 
     async fn copy_buffer(&mut self, target: &Target, rows: &[Vec<Datum>], single: bool) -> SqlResult<()> {
+        tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
         let locking = self.locking("COPY FROM STDIN")?;
         // On its own its commit follows at once.

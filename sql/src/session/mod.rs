@@ -19,6 +19,8 @@
 //! | `identity` | the roles that the session acts as |
 //! | `own` | statements without a plan, a file each |
 //! | `constraints` | what is checked at COMMIT |
+//! | `access_mode` | READ ONLY |
+//! | `integrity` | `flaredb.check_table` |
 //! | `copy` | COPY |
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
 //! | `past` | AS OF SYSTEM TIME |
@@ -30,6 +32,7 @@
 //! | `temporary` | the end of temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
 
+mod access_mode;
 pub mod backend;
 mod batch;
 mod called;
@@ -45,6 +48,7 @@ mod explain;
 mod extended;
 mod identity;
 mod idle_settings;
+mod integrity;
 mod own;
 mod past;
 pub mod plan;

@@ -121,6 +121,9 @@ pub enum Linked {
 impl Linked {
     /// Of an UPDATE of these columns.
     fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
+        // Generated columns change with the columns that they are computed from.
+        let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
+        let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
         let own = table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =

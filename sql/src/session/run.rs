@@ -211,12 +211,7 @@ impl Session {
         if self.settings.typed.reads_nearest {
             Box::pin(self.look_nearby(&plan, single)).await?;
         }
-        if plan.writes && self.open(false)?.read_only {
-            return Err(SqlError::new(
-                SqlState::READ_ONLY_SQL_TRANSACTION,
-                "cannot change or lock rows in a read-only transaction",
-            ));
-        }
+        self.admit_plan(&plan)?;
         let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
         if newest {
             match self.read_latest(&plan, &portal.params).await {

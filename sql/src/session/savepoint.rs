@@ -65,8 +65,19 @@ impl Session {
         let schema = Kept::now(&gateway, open.pending.as_ref(), open.moves.len(), last).await?;
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();
-        let place = txn.savepoint();
-        open.savepoints.push(Savepoint { name, place, advisory, tables, schema, said, settings, deferred, cursors });
+        let (place, read_only) = (txn.savepoint(), open.read_only);
+        open.savepoints.push(Savepoint {
+            name,
+            place,
+            read_only,
+            advisory,
+            tables,
+            schema,
+            said,
+            settings,
+            deferred,
+            cursors,
+        });
         Ok(())
     }
 
@@ -81,8 +92,11 @@ impl Session {
     pub(super) fn forget_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let open = self.open(false)?;
         let at = position(open, name)?;
+        let read_only = open.savepoints[at].read_only;
         open.savepoints.truncate(at);
+        open.read_only = read_only;
         self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
+        self.backend.sequences.set_read_only(read_only);
         Ok(())
     }
 
@@ -113,6 +127,7 @@ impl Session {
             portal.savepoints <= at
                 && !pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
         });
+        open.read_only = open.savepoints[at].read_only;
         if let Some(txn) = &open.txn
             && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
         {

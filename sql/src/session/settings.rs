@@ -56,7 +56,7 @@ struct Row {
     reported: bool,
 }
 
-/// `replica` turns foreign keys and ordinary triggers off.
+/// `replica` turns rules, foreign keys and ordinary triggers off.
 pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
 
 const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
@@ -169,6 +169,7 @@ pub(super) struct Typed {
     /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
     pub reads_nearest: bool,
     row_security: bool,
+    replica: bool,
 }
 
 /// The oids behind SET SESSION AUTHORIZATION and SET ROLE.
@@ -291,6 +292,7 @@ impl Default for Settings {
             default_read_only: false,
             reads_nearest: false,
             row_security: true,
+            replica: false,
         };
         Settings { values, start, format, path, typed, frames: Vec::new() }
     }
@@ -314,7 +316,7 @@ impl Settings {
     pub(super) fn actor(&self) -> Actor {
         let Identity { session_user, role } = self.identity();
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
-        Actor { user, session_user, row_security: self.typed.row_security }
+        Actor { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
     }
     /// Takes an identity that the caller has checked; the changes to report.
     pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
@@ -510,6 +512,7 @@ impl Settings {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.path = oids::split_list(value).into(),
             ROLE | SESSION_AUTHORIZATION => self.name_users(),
+            REPLICATION_ROLE => self.typed.replica = value == "replica",
             "row_security" => self.typed.row_security = value == "on",
             "statement_timeout" => self.typed.statement_timeout = timeout(value),
             "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),

@@ -22,6 +22,8 @@ impl Session {
         let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
         emptied.retain(|table| table.family.partitioned_by.is_none());
         let open = self.open(false)?;
+        // A read-only transaction may have filled these tables. None of its statements follows.
+        open.read_only = false;
         let is_written = |table: &&Table| {
             open.txn.as_ref().is_some_and(|txn| txn.may_have_written(&table.rows()))
                 || open.pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
@@ -51,21 +53,26 @@ impl Session {
 
     /// Drops all that is in the session's temporary schema.
     pub(super) async fn drop_temporary(&mut self) {
-        if std::mem::take(&mut self.has_temporary) {
+        if self.has_temporary {
+            // A ROLLBACK brings the tables back.
+            self.has_temporary = self.in_block();
             self.empty_schema(&self.temporary_schema()).await;
         }
     }
 
     async fn empty_schema(&mut self, schema: &str) {
-        let catalog = self.catalog.of(self.backend.database.id);
+        let (catalog, single) = (self.snapshot(), !self.in_block());
         let members = catalog.members_of(schema).into_iter();
         let (request, notices) =
             (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.notices.len());
-        if !request.named.is_empty()
-            && let Err(error) = Box::pin(self.schema_change(SchemaStatement::Drop(&request), true)).await
-        {
+        if request.named.is_empty() {
+            return;
+        }
+        let was_read_only = self.open(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
+        if let Err(error) = Box::pin(self.schema_change(SchemaStatement::Drop(&request), single)).await {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
+        self.transaction.open().into_iter().for_each(|open| open.read_only = was_read_only);
         self.notices.truncate(notices);
     }
 }

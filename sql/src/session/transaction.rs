@@ -76,6 +76,8 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
+    /// The access mode at that time. RELEASE brings it back too.
+    pub read_only: bool,
     /// Of the advisory locks.
     pub advisory: usize,
     /// Of the tables used, and of those locked in strong modes.

@@ -236,29 +236,27 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         #[cfg(feature = "sql")]
-        Kind::SqlRegister => perform(kind, world.clone(), gateways(&world), Arc::new(Register::default())),
+        Kind::SqlRegister => perform(kind, world.clone(), gateways(&world), sql::checked::<Register>()),
         #[cfg(feature = "sql")]
-        Kind::SqlBank => perform(kind, world.clone(), gateways(&world), Arc::new(Bank::default())),
+        Kind::SqlBank => perform(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
         #[cfg(feature = "sql")]
         Kind::Schema => {
             let gateways = Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, past::rules());
-            perform(kind, world.clone(), gateways, Arc::new(Schema::default()))
+            perform(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
         #[cfg(feature = "sql")]
-        Kind::Migrations => perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<Migrations>::default())),
+        Kind::Migrations => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Migrations>>()),
         #[cfg(feature = "sql")]
-        Kind::Family => perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<Family>::default())),
+        Kind::Family => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Family>>()),
         #[cfg(feature = "sql")]
-        Kind::Seats => perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<Seats>::default())),
+        Kind::Seats => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Seats>>()),
         #[cfg(feature = "sql")]
-        Kind::Advisory => {
-            perform(kind, world.clone(), gateways(&world), Arc::new(Sessions::<AdvisoryLocks>::default()))
-        }
+        Kind::Advisory => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<AdvisoryLocks>>()),
         #[cfg(feature = "sql")]
         Kind::Indexed => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
-            perform(kind, world.clone(), gateways, Arc::new(Sessions::<Indexed>::default()))
+            perform(kind, world.clone(), gateways, sql::checked::<Sessions<Indexed>>())
         }
     }
 }

@@ -81,3 +81,20 @@ async fn a_record_that_rots_on_one_disk_is_named() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn ctl_check_fails_for_a_row_without_its_parent() {
+    let cluster = Cluster::start_ready(1).await;
+    let (node, none) = (&cluster.nodes()[0], serde_json::json!([]));
+    let client = node.connect().await.expect("the cluster is ready");
+    client
+        .batch_execute("CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE c (p int REFERENCES p)")
+        .await
+        .expect("tables");
+    assert_eq!(node.ctl(&["check"]).expect("all tables are sound"), none);
+    client.batch_execute("SET session_replication_role = replica; INSERT INTO c VALUES (7)").await.expect("an orphan");
+    assert_eq!(node.ctl(&["check", "--table", "p"]).expect("the parent is sound"), none);
+    let failed = node.command("ctl").arg("check").output().expect("ctl runs");
+    let printed = String::from_utf8_lossy(&failed.stdout);
+    assert!(!failed.status.success() && printed.contains("c.c_p_fkey") && printed.contains("(p)=(7)"), "{printed}");
+}

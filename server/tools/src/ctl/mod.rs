@@ -2,6 +2,7 @@
 //!
 //! What changes something waits for the outcome (`--no-wait` prints the operators instead), and may be said twice.
 
+mod check;
 mod cluster;
 mod login;
 mod operator;
@@ -66,6 +67,8 @@ enum Verb {
     /// The placement driver.
     #[command(subcommand)]
     Pd(cluster::PdVerb),
+    /// Checks the rows of tables against their indexes and constraints, while they are in use.
+    Check(check::CheckOptions),
     /// The first SQL password, and the way back in after a lock-out.
     #[command(subcommand)]
     Login(login::LoginVerb),
@@ -107,6 +110,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         Verb::Operator(verb) => operator::run(&mut client, verb, output).await,
         Verb::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
         Verb::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
+        Verb::Check(check) => check::run(remote, check, output).await,
         Verb::Login(verb) => login::run(&mut client, verb, output).await,
         // Asks nobody.
         Verb::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),

@@ -10,7 +10,7 @@ use catalog::{
     foreign_key::Action,
     name::quoted,
     names,
-    types::{ColumnType, Datum},
+    types::{ColumnType, Datum, PgType},
 };
 use kv::RowLockMode;
 use pg::WriteKind;
@@ -22,6 +22,25 @@ use crate::{
     keyplan::compile::default_scalar,
     scalar::Env,
 };
+
+/// Orders the changes of keys so that the children of a key leave it before the children of another key get it.
+/// 0A000 for keys that trade places, which PostgreSQL refuses as duplicates.
+fn cascade_order<'a>(gone: &'a [Gone], types: &[PgType]) -> SqlResult<Vec<&'a Gone>> {
+    let mut waiting = BTreeMap::from_iter(gone.iter().map(|gone| (name_of(&gone.old, types), gone)));
+    let mut ordered = Vec::with_capacity(gone.len());
+    for first in gone.iter().map(|gone| name_of(&gone.old, types)) {
+        let (mut chain, mut next) = (Vec::new(), Some(first.clone()));
+        while let Some(change) = next.as_ref().and_then(|key| waiting.remove(key)) {
+            chain.push(change);
+            next = change.new.as_ref().map(|new| name_of(new, types));
+        }
+        if chain.len() > 1 && next == Some(first) {
+            return Err(SqlError::unsupported("ON UPDATE CASCADE of keys that trade places, into such a table,"));
+        }
+        ordered.extend(chain.into_iter().rev());
+    }
+    Ok(ordered)
+}
 
 impl Integrity<'_> {
     /// Triggers or generated columns have a word in the action.
@@ -154,7 +173,10 @@ impl Integrity<'_> {
             let values = gone.old.iter().chain(new).cloned();
             Statement { text, owner, parameters: values.zip(types.iter().copied().cycle()).collect() }
         };
-        Ok(gone.iter().map(statement).collect())
+        if action != Action::Cascade {
+            return Ok(gone.iter().map(statement).collect());
+        }
+        Ok(cascade_order(gone, &types_of(parent, &key.referenced))?.into_iter().map(statement).collect())
     }
 
     /// What the constraint's columns become, by the name of what they were.

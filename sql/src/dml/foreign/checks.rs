@@ -9,6 +9,7 @@ use catalog::{
     foreign_key::names,
     types::Datum,
 };
+use kv::ScanOptions;
 
 use super::{Gone, Integrity, at, name_of, parent_values, types_of};
 use crate::{
@@ -32,8 +33,8 @@ pub(in crate::dml) struct Check {
 pub(in crate::dml) enum Subject {
     /// A row of the child, if it still has these values, has its parent.
     Row {
-        /// The row's key.
-        row_key: Bytes,
+        /// The row's key. `None` for a row that was just written: it cannot have changed, and a bulk load cannot be read yet.
+        row_key: Option<Bytes>,
         /// Of the constraint's columns.
         values: Vec<Datum>,
     },
@@ -62,7 +63,7 @@ impl Check {
 /// What one constraint is asked.
 #[derive(Default)]
 struct Questions {
-    rows: Vec<(Bytes, Vec<Datum>)>,
+    rows: Vec<(Option<Bytes>, Vec<Datum>)>,
     parents: BTreeMap<u32, Vec<Vec<Datum>>>,
     values: Vec<Vec<Datum>>,
     all_values: bool,
@@ -105,7 +106,7 @@ impl Integrity<'_> {
         child: &Table,
         parent: &Table,
         key: &ForeignKeyDescriptor,
-        rows: Vec<(Bytes, Vec<Datum>)>,
+        rows: Vec<(Option<Bytes>, Vec<Datum>)>,
     ) -> SqlResult<()> {
         let types = types_of(parent, &key.referenced);
         // Equal values are asked for once; what no parent can have is missing without a question.
@@ -127,7 +128,7 @@ impl Integrity<'_> {
         failed.sort_unstable();
         for place in failed {
             let (row_key, values) = &rows[place];
-            if self.still_there(child, key, row_key, values).await? {
+            if self.still_there(child, key, row_key.as_ref(), values).await? {
                 return Err(orphan(child, parent, key, values));
             }
         }
@@ -139,13 +140,28 @@ impl Integrity<'_> {
         &self,
         child: &Table,
         key: &ForeignKeyDescriptor,
-        row_key: &Bytes,
+        row_key: Option<&Bytes>,
         values: &[Datum],
     ) -> SqlResult<bool> {
-        let Some(value) = self.reader.txn(child.storage_id).get(row_key).await? else { return Ok(false) };
-        let row = TableCodec::new(child).decode(row_key, &value)?;
-        let types = types_of(child, &key.columns);
-        Ok(name_of(&at(&row, &key.columns), &types) == name_of(values, &types))
+        let Some(row_key) = row_key else { return Ok(true) };
+        let (txn, codec, types) =
+            (self.reader.txn(child.storage_id), TableCodec::new(child), types_of(child, &key.columns));
+        let has_values = |row_key: &Bytes, value: &Bytes| -> SqlResult<bool> {
+            Ok(name_of(&at(&codec.decode(row_key, value)?, &key.columns), &types) == name_of(values, &types))
+        };
+        if child.rows().contains(row_key) {
+            return txn.get(row_key).await?.map_or(Ok(false), |value| has_values(row_key, &value));
+        }
+        // The table was rewritten while the check was deferred, so the row has another key.
+        let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (row_key, value) in &page.rows {
+                if has_values(row_key, value)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     async fn check_parents(

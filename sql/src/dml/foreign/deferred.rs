@@ -139,7 +139,7 @@ impl Deferred {
     pub fn follow(&mut self, moves: impl Iterator<Item = Move>) {
         for way in moves {
             for check in &mut self.checks {
-                if let Subject::Row { row_key, .. } = &mut check.subject
+                if let Subject::Row { row_key: Some(row_key), .. } = &mut check.subject
                     && let Some(key) = restore::moved(row_key, way)
                 {
                     *row_key = key;

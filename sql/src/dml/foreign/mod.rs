@@ -52,7 +52,7 @@ use crate::{
 pub(super) use checks::{Check, Subject};
 pub use checks::{orphan, referenced};
 pub use deferred::{Deferred, Place};
-pub use parents::Parents;
+pub use parents::{Parents, orphans};
 
 /// Rows that one statement changes through foreign keys at most: they are held until it ends.
 const MAX_ROWS: usize = 1_000_000;
@@ -217,7 +217,13 @@ impl Integrity<'_> {
             let message = format!("a statement adds at most {MAX_ROWS} rows to a table that references itself");
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        self.check_or_put_off(others).await
+        let mut now = self.links.deferred.lock().put_off(others, &self.links.catalog)?;
+        for check in &mut now {
+            if let Subject::Row { row_key, .. } = &mut check.subject {
+                *row_key = None;
+            }
+        }
+        self.check(now).await
     }
 
     /// All rows have come.
@@ -284,7 +290,7 @@ fn new_children(table: &Table, pairs: &[Pair], checks: &mut Vec<Check>) -> SqlRe
                     continue;
                 }
             }
-            let subject = Subject::Row { row_key: codec.key(row)?, values };
+            let subject = Subject::Row { row_key: Some(codec.key(row)?), values };
             checks.push(Check { child: table.id, key: key.id, subject });
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use catalog::{
-    ForeignKeyDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     descriptor::PRIMARY_INDEX,
     error::{SqlError, SqlResult, SqlState},
     planted::Planted,
@@ -11,7 +11,7 @@ use catalog::{
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
 
-use super::{Integrity, at, name_of, types_of};
+use super::{Integrity, at, child_values, name_of, parent_values, types_of};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     dml::locking::{MAX_ROUNDS, restless},
@@ -59,6 +59,26 @@ impl Parents {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The values of a foreign key in those `rows` of `child` that have no parent. Takes no locks. `txn` gives the reader for a storage id.
+pub async fn orphans<'t>(
+    txn: impl Fn(u32) -> &'t Txn,
+    catalog: &CatalogSnapshot,
+    (child, parent): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    rows: &[Vec<Datum>],
+) -> SqlResult<Vec<Vec<Datum>>> {
+    let mut open = Vec::new();
+    for values in rows.iter().filter_map(|row| child_values(key, row)) {
+        open.push((parent_values((child, parent), key, &values)?, values));
+    }
+    for (holder, key) in catalog.holders(key)? {
+        let wanted = Vec::from_iter(open.iter().filter_map(|(wanted, _)| wanted.clone()));
+        let mut found = Parents::new(holder, &key)?.present(txn(holder.storage_id), &wanted).await?.into_iter();
+        open.retain(|(wanted, _)| wanted.is_none() || found.next() != Some(true));
+    }
+    Ok(open.into_iter().map(|(_, values)| values).collect())
 }
 
 impl Integrity<'_> {

@@ -48,7 +48,7 @@ pub use function::{may_fail, rows_of, value_at};
 pub use locks::{LockedTable, RowLocks, mode, on_locked};
 pub use rows::RowsPlanner;
 pub use summand::Summand;
-pub use write::{New, in_order, write};
+pub use write::{New, write};
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -69,13 +69,5 @@ pub fn write(context: &Surroundings<'_>, tree: &Query, table: &Table, new: New<'
     Plan::new(bound, context)
 }
 
-/// The new values in the order of `assigned`, which is the order of the columns behind an old row.
-pub fn in_order(assigned: &[usize]) -> Vec<usize> {
-    let mut assigned = assigned.to_vec();
-    assigned.sort_unstable();
-    assigned.dedup();
-    assigned
-}
-
 /// Columns of all rows of a relation.
 pub(super) type Rows = Vec<Held>;

@@ -1,10 +1,10 @@
-//! ANALYZE collects statistics. For VACUUM, CLUSTER, REINDEX and CHECKPOINT the store does by itself what they ask for, so only what they name is looked at.
+//! ANALYZE collects statistics. For VACUUM, CLUSTER and CHECKPOINT the store does by itself what they ask for, so only what they name is looked at.
 
 use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
-    access::{Class, Securable},
+    access::Securable,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 use futures::future::BoxFuture;
@@ -29,9 +29,6 @@ impl OwnStatement for Maintenance {
             }
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
-            if self.tag == "REINDEX" {
-                self.kept.iter().try_for_each(|kept| check_reindexed(&catalog, kept))?;
-            }
             if self.analyzes {
                 analyze(session, &catalog, &self.kept).await?;
             }
@@ -42,13 +39,7 @@ impl OwnStatement for Maintenance {
 
 /// Analyses the named tables with their partitions, or all tables. A table of another owner is skipped with a warning.
 async fn analyze(session: &mut Session, catalog: &CatalogSnapshot, named: &[Kept]) -> SqlResult<()> {
-    let table = |kept: &Kept| {
-        if let Kept::Table((schema, name), _) = kept {
-            catalog.resolve(schema.as_deref(), name).ok().cloned()
-        } else {
-            None
-        }
-    };
+    let table = |Kept { table: (schema, name), .. }: &Kept| catalog.resolve(schema.as_deref(), name).ok().cloned();
     let tables: Vec<Table> = match named {
         [] => catalog.tables().cloned().collect(),
         _ => named.iter().filter_map(table).flat_map(|table| catalog.descendants(table.id)).cloned().collect(),
@@ -66,41 +57,15 @@ async fn analyze(session: &mut Session, catalog: &CatalogSnapshot, named: &[Kept
     Ok(())
 }
 
-/// 42P01, 42703, 42809 and 3F000 for what is not there.
-fn check(catalog: &CatalogSnapshot, kept: &Kept) -> SqlResult<()> {
-    match kept {
-        Kept::Schema(name) if catalog.has_schema(name) || name == PG_CATALOG => Ok(()),
-        Kept::Schema(name) => {
-            Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
-        }
-        Kept::Table(name, columns) => match catalog.resolve(name.0.as_deref(), &name.1) {
-            Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
-                Some(column) => Err(SqlError::undefined_column(column, &table.name)),
-                None => Ok(()),
-            },
-            Err(error) => schema_of(catalog, name).map(drop).ok_or(error),
+/// 42P01 and 42703 for what is not there.
+fn check(catalog: &CatalogSnapshot, Kept { table: name, columns }: &Kept) -> SqlResult<()> {
+    match catalog.resolve(name.0.as_deref(), &name.1) {
+        Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
+            Some(column) => Err(SqlError::undefined_column(column, &table.name)),
+            None => Ok(()),
         },
-        Kept::Index(name) => match schema_of(catalog, name) {
-            Some(schema) if catalog.tables().any(|table| table.schema == schema && table.has_index(&name.1)) => Ok(()),
-            Some(_) => Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not an index", name.1))),
-            None => Err(SqlError::undefined_table(&name.1)),
-        },
+        Err(error) => schema_of(catalog, name).map(drop).ok_or(error),
     }
-}
-
-/// 42809 for REINDEX TABLE of another kind of relation, 42501 unless the user is the owner.
-fn check_reindexed(catalog: &CatalogSnapshot, kept: &Kept) -> SqlResult<()> {
-    let found = match kept {
-        Kept::Schema(name) => catalog.securable_schema(name)?,
-        Kept::Table(name, _) | Kept::Index(name) => catalog.securable_relation(name)?,
-    };
-    if matches!(kept, Kept::Table(..)) && !matches!(found.class, Class::Table | Class::MaterializedView) {
-        return Err(SqlError::new(
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("\"{}\" is not a table or materialized view", found.name),
-        ));
-    }
-    catalog.check_owner(&found)
 }
 
 /// The schema in which a relation of this name is, PostgreSQL's own included.

@@ -5,6 +5,7 @@ mod database;
 mod ddl;
 mod maintenance;
 mod materialized;
+mod reindex;
 mod two_phase;
 
 use std::{fmt, sync::Arc};
@@ -41,10 +42,11 @@ pub(super) enum Read {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
 /// By the words that they may begin with.
-const READERS: [(&[&str], Reader); 3] = [
+const READERS: [(&[&str], Reader); 4] = [
     (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
     (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
-    (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "REINDEX", "CHECKPOINT"], maintenance::read),
+    (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "CHECKPOINT"], maintenance::read),
+    (&["REINDEX"], reindex::read),
 ];
 
 fn shared<T: OwnStatement + 'static>(statement: T) -> Arc<dyn OwnStatement> {

@@ -49,6 +49,11 @@ impl SqlClient {
         &self.world
     }
 
+    /// The gateway that it connects to.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway
+    }
+
     /// Its transactions.
     pub fn kv(&self) -> &kv::Client {
         &self.client

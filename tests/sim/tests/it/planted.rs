@@ -283,6 +283,13 @@ mod gateways {
     }
 
     #[test]
+    fn keeping_an_old_index_entry_is_found_by_the_integrity_check() {
+        let settings = super::Settings { bug: Bug::Sql(Sql::KeepOldEntry) };
+        let mut reasons = (1..=5).filter_map(|seed| super::run(seed, Kind::Family, &settings).verdict.err());
+        assert!(reasons.any(|reason| reason.contains("check_table found") && reason.contains("dangling_entry")));
+    }
+
+    #[test]
     fn forgetting_an_index_entry_is_found() {
         must_be_found(Kind::SqlRegister, 5, Bug::Sql(Sql::ForgetEntry));
     }

@@ -1,0 +1,41 @@
+//! `ctl check`: runs `flaredb.check_table` on one table, one database or all databases.
+
+use anyhow::bail;
+use clap::Args;
+use platform::{MESSAGE_BYTES_MAX, stubs::integrity_client::IntegrityClient};
+use proto::wire::{CheckTablesRequest, TableFault};
+use serde_json::json;
+
+use crate::{
+    output::{Output, Table},
+    remote::{Remote, said},
+};
+
+#[derive(Args, Debug)]
+pub(super) struct CheckOptions {
+    /// Only this database [default: all databases, or postgres with --table]
+    #[arg(long, value_name = "NAME")]
+    database: Option<String>,
+    /// Only this table and its partitions, as SQL writes its name.
+    #[arg(long, value_name = "[SCHEMA.]NAME")]
+    table: Option<String>,
+}
+
+/// Prints a row for each fault, and fails if there is one.
+pub(super) async fn run(remote: &Remote, options: &CheckOptions, output: Output) -> anyhow::Result<String> {
+    // The call has no time limit, because it reads whole tables.
+    let channel = remote.channels()?.open(&remote.endpoint, None)?;
+    let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let (database, table) = (options.database.clone().unwrap_or_default(), options.table.clone().unwrap_or_default());
+    let response = client.check_tables(CheckTablesRequest { database, table }).await.map_err(said)?.into_inner();
+    let mut rows = Table::new(&["database", "table", "kind", "object", "detail"]);
+    for TableFault { database, table, kind, object, detail } in &response.faults {
+        rows.row([database, table, kind, object, detail].map(|text| json!(text)).to_vec());
+    }
+    let summary = format!("tables checked: {}, faults: {}", response.tables, response.faults.len());
+    if !response.faults.is_empty() {
+        print!("{}", rows.render(output));
+        bail!(summary);
+    }
+    Ok(if output == Output::Json { rows.render(output) } else { summary + "\n" })
+}

@@ -1,0 +1,49 @@
+//! The declaration of `flaredb.check_table(regclass)`, which returns a row (`kind`, `object`, `detail`) for each fault. The session runs the check.
+
+use rupg_common::Result;
+use rupg_pgcatalog::builtin::ProcRow;
+use rupg_types::{Record, Value, oid};
+
+use crate::{Host, oids::FLAREDB};
+
+/// The function's name. The session is asked under it with a table's oid, and answers with the fields of all rows in one `text[]`.
+pub const NAME: &str = "check_table";
+/// A `pg_proc.oid` that PostgreSQL does not use.
+pub(crate) const OID: u32 = 16_100;
+const COLUMNS: [u32; 3] = [oid::TEXT; 3];
+
+/// The function's row of `pg_proc`, with `offset` added to its oid.
+pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
+    ProcRow {
+        oid: offset + OID,
+        name: NAME,
+        namespace: FLAREDB,
+        lang,
+        variadic: 0,
+        kind: b'f',
+        strict: true,
+        retset: true,
+        volatile: b'v',
+        cost: 100.0,
+        leakproof: false,
+        nargs: 1,
+        nargdefaults: 0,
+        rettype: oid::RECORD,
+        argtypes: &[oid::REGCLASS],
+        allargtypes: Some(&[oid::REGCLASS, oid::TEXT, oid::TEXT, oid::TEXT]),
+        argmodes: Some(b"iooo"),
+        argnames: Some(&["relation", "kind", "object", "detail"]),
+        argdefaults: None,
+        src: "",
+        sqlbody: None,
+    }
+}
+
+/// The function's rows.
+pub(crate) fn faults(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    let Value::Array(fields) = host.call(NAME, &[oid::OID], arguments, oid::TEXT_ARRAY)? else { return Ok(Vec::new()) };
+    let row = |fields: &[Option<Value>]| {
+        Value::Record(Box::new(Record::new(COLUMNS.to_vec(), fields.iter().flatten().cloned().collect())))
+    };
+    Ok(fields.values.chunks(COLUMNS.len()).map(row).collect())
+}

@@ -1,0 +1,89 @@
+//! The constraints of domains inside of composite values, arrays and ranges.
+//!
+//! PostgreSQL's input functions check each part of a value (`domain_in`). rupg's read the parts as their base types.
+//! So a value that comes from a literal or from a cast of text gets a call around it that checks all parts.
+
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
+use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
+use rupg_common::{Error, Result};
+use rupg_func::{Call, Session};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Range, Value};
+
+/// `record_in`. Its replacement takes a value that has been read, checks it and returns it.
+pub(crate) const CHECK_FUNCTION: u32 = 2290;
+
+/// The types of the fields, elements or bounds of a type.
+fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
+    let of = rupg_func::base_type(of);
+    let Some(row) = builtin::type_by_oid(of).filter(|_| of >= FIRST_NORMAL_OID) else { return Vec::new() };
+    match catalog.relation(row.relid) {
+        Some(relation) => relation.columns.iter().filter(|column| !column.dropped).map(|column| column.ty).collect(),
+        None if row.elem != 0 => vec![row.elem],
+        None => Vec::from_iter(builtin::range_subtype(builtin::multirange_range(of).unwrap_or(of))),
+    }
+}
+
+fn has_constraints(of: u32, catalog: &Catalog) -> bool {
+    catalog.type_by_oid(of).and_then(|row| row.domain.as_ref()).is_some_and(|domain| {
+        domain.not_null || catalog.constraints_of_domain(of).next().is_some() || has_constraints(domain.base, catalog)
+    })
+}
+
+fn has_constrained_part(of: u32, catalog: &Catalog) -> bool {
+    of >= FIRST_NORMAL_OID
+        && parts(of, catalog)
+            .into_iter()
+            .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
+}
+
+/// The first constraint that a value of type `of`, or a part of it, violates: 23502 or 23514.
+pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
+    if of < FIRST_NORMAL_OID {
+        return Ok(None);
+    }
+    let values: Vec<&Value> = match value {
+        Value::Record(record) => record.values.iter().collect(),
+        Value::Array(array) => array.values.iter().map(|value| value.as_ref().unwrap_or(&Value::Null)).collect(),
+        Value::Range(range) => bounds(range).collect(),
+        Value::Multirange(ranges) => ranges.iter().flat_map(bounds).collect(),
+        _ => Vec::new(),
+    };
+    let types = session.catalog().map(|catalog| parts(of, catalog)).unwrap_or_default();
+    for (part, value) in types.iter().cycle().zip(values) {
+        if let Some(error) = violation(*part, value, session)? {
+            return Ok(Some(error));
+        }
+    }
+    if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
+}
+
+fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
+    [&range.lower, &range.upper].into_iter().filter(|bound| !bound.is_null())
+}
+
+/// Runs the replacement of [`CHECK_FUNCTION`].
+pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [value] = arguments else { return Err(crate::parsed::not_yet("the function record_in")) };
+    violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
+}
+
+/// Puts the checks into a query.
+pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
+    query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog));
+}
+
+fn wrap(expr: &mut Expr, catalog: &Catalog) {
+    expr.each_mut(0, &mut |expr, _| {
+        match &mut expr.kind {
+            ExprKind::Func(call) => return call.oid == CHECK_FUNCTION,
+            ExprKind::Const(value) if !value.is_null() && has_constrained_part(expr.ty, catalog) => {}
+            ExprKind::CoerceViaIo(text, _) if has_constrained_part(expr.ty, catalog) => wrap(text, catalog),
+            _ => return false,
+        }
+        let args = vec![expr.clone()];
+        expr.kind =
+            ExprKind::Func(Func { oid: CHECK_FUNCTION, args, form: FuncForm::Call, variadic: false, retset: false });
+        true
+    });
+}

@@ -1,0 +1,44 @@
+-- A table that becomes a partition or an inheritance child meets every constraint of its parent.
+\set VERBOSITY sqlstate
+\pset format unaligned
+\pset tuples_only on
+CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1);
+CREATE TABLE m (k int NOT NULL, n int CONSTRAINT pos CHECK (n > 0), r int REFERENCES p, UNIQUE NULLS NOT DISTINCT (k, n)) PARTITION BY LIST (k);
+CREATE TABLE c (r int, k int NOT NULL, n int CONSTRAINT pos CHECK (n > -9), UNIQUE (k, n));
+\set attach 'ALTER TABLE m ATTACH PARTITION c FOR VALUES IN (1)'
+INSERT INTO c VALUES (1, 1, -1);
+:attach;
+ALTER TABLE c DROP CONSTRAINT pos, ADD CONSTRAINT pos CHECK (n > 0) NOT VALID; :attach;
+DELETE FROM c;
+ALTER TABLE c DROP CONSTRAINT pos, ADD CONSTRAINT pos CHECK (n > 0) NO INHERIT; :attach;
+ALTER TABLE c DROP CONSTRAINT pos, ADD CONSTRAINT pos CHECK (((c.N)>0));
+BEGIN; ALTER TABLE c ALTER k DROP NOT NULL; :attach; ROLLBACK;
+BEGIN; INSERT INTO c VALUES (1, 2, 1); :attach; ROLLBACK;
+BEGIN; INSERT INTO c VALUES (7, 1, 1); :attach; ROLLBACK;
+BEGIN; INSERT INTO c VALUES (7, 1, 1); ALTER TABLE c ADD FOREIGN KEY (r) REFERENCES p NOT VALID; :attach; ROLLBACK;
+BEGIN; INSERT INTO c VALUES (1, 1, NULL), (1, 1, NULL); :attach; ROLLBACK;
+BEGIN; CREATE UNIQUE INDEX ON m (k, r) WHERE n > 0; INSERT INTO c VALUES (1, 1, 1), (1, 1, 2); :attach; ROLLBACK;
+BEGIN; CREATE TABLE rest PARTITION OF m DEFAULT; INSERT INTO m VALUES (1, 1, 1); :attach; ROLLBACK;
+BEGIN READ ONLY; :attach; ROLLBACK;
+INSERT INTO c VALUES (1, 1, 1); :attach;
+TABLE m;
+ALTER TABLE c ADD CONSTRAINT big CHECK (n > -5);
+ALTER TABLE m ADD CONSTRAINT big CHECK (n > 5);
+ALTER TABLE c ADD CONSTRAINT huge CHECK (n > 50) NOT VALID;
+ALTER TABLE m ADD CONSTRAINT huge CHECK (n > 50);
+CREATE TABLE d PARTITION OF m (CONSTRAINT pos CHECK (n > 7)) FOR VALUES IN (2);
+CREATE TABLE base (n int CONSTRAINT pos CHECK (n > 0), twice int GENERATED ALWAYS AS (n * 2) STORED);
+CREATE TABLE loose (n int CONSTRAINT pos CHECK (n >= 0), twice int GENERATED ALWAYS AS (n * 2) STORED);
+ALTER TABLE loose INHERIT base;
+CREATE TABLE thrice (n int CONSTRAINT pos CHECK (n > 0), twice int GENERATED ALWAYS AS (n * 3) STORED);
+ALTER TABLE thrice INHERIT base;
+-- A partition's bound holds for the values that a sequence gives to COPY.
+CREATE TABLE log (id serial, note text) PARTITION BY RANGE (id);
+CREATE TABLE log1 PARTITION OF log FOR VALUES FROM (0) TO (2);
+BEGIN; TRUNCATE log1;
+COPY log1 (note) FROM STDIN;
+a
+b
+\.
+COMMIT;
+TABLE log;

@@ -1,0 +1,37 @@
+-- REINDEX computes the entries anew, and keeps all else of an index.
+\set VERBOSITY sqlstate
+\pset format unaligned
+\pset tuples_only on
+CREATE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
+CREATE TABLE t (id int PRIMARY KEY, s text); CREATE UNIQUE INDEX t_s ON t (norm(s));
+COMMENT ON INDEX t_s IS 'kept';
+SELECT 't_s'::regclass::oid AS before \gset
+INSERT INTO t VALUES (1, 'a'), (2, 'A'), (3, 'B');
+CREATE OR REPLACE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower($1)';
+\c
+REINDEX INDEX t_s;
+BEGIN; DELETE FROM t WHERE id = 2; REINDEX TABLE t; COMMIT;
+INSERT INTO t VALUES (4, 'b');
+INSERT INTO t VALUES (4, 'A');
+SELECT 't_s'::regclass::oid = :before, obj_description('t_s'::regclass);
+CREATE OR REPLACE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT upper($1)';
+\c
+REINDEX INDEX CONCURRENTLY t_s;
+INSERT INTO t VALUES (4, 'a');
+BEGIN; CREATE TABLE fresh (n int UNIQUE); INSERT INTO fresh VALUES (1); REINDEX TABLE fresh; INSERT INTO fresh VALUES (1); ROLLBACK;
+BEGIN READ ONLY; REINDEX (CONCURRENTLY off) INDEX t_pkey; COMMIT;
+BEGIN; REINDEX TABLE CONCURRENTLY t; ROLLBACK;
+BEGIN; REINDEX SCHEMA public; ROLLBACK;
+CREATE TABLE whole (k int UNIQUE) PARTITION BY LIST (k); CREATE TABLE part PARTITION OF whole DEFAULT;
+BEGIN; REINDEX TABLE whole; ROLLBACK;
+REINDEX INDEX whole_k_key;
+CREATE TABLE bare (); REINDEX TABLE bare;
+REINDEX TABLE t_s;
+REINDEX TABLE pg_class;
+REINDEX (FAST) TABLE t;
+REINDEX DATABASE template1;
+REINDEX SCHEMA CONCURRENTLY public;
+SET ROLE pg_monitor;
+REINDEX INDEX t_s;
+REINDEX SCHEMA public;
+REINDEX DATABASE :DBNAME;

@@ -1,0 +1,57 @@
+//! Every SQL workload ends with the integrity check of all tables.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use proto::wire::CheckTablesRequest;
+use rand_chacha::ChaCha8Rng;
+
+use super::SqlClient;
+use crate::{
+    runtime::World,
+    workload::{Seat, Workload},
+};
+
+/// A workload whose own verdict is followed by the check.
+struct CheckedWorkload<W>(Arc<W>);
+
+/// The workload `W`, which also fails for any fault that `flaredb.check_table` finds at its end.
+pub fn checked<W: Workload<SqlClient> + Default>() -> Arc<dyn Workload<SqlClient>> {
+    Arc::new(CheckedWorkload(Arc::new(W::default())))
+}
+
+impl<W: Workload<SqlClient>> Workload<SqlClient> for CheckedWorkload<W> {
+    fn prepare(self: Arc<Self>, client: SqlClient) -> BoxFuture<'static, Result<(), String>> {
+        Arc::clone(&self.0).prepare(client)
+    }
+
+    fn session(self: Arc<Self>, client: SqlClient, seat: Seat) -> BoxFuture<'static, ()> {
+        Arc::clone(&self.0).session(client, seat)
+    }
+
+    fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
+        self.0.border(rng)
+    }
+
+    fn stop(&self) {
+        self.0.stop();
+    }
+
+    fn judge(
+        self: Arc<Self>,
+        client: SqlClient,
+        world: World,
+    ) -> BoxFuture<'static, Result<Result<(), String>, String>> {
+        Box::pin(async move {
+            let gateway = Arc::clone(client.gateway());
+            if let Err(reason) = Arc::clone(&self.0).judge(client, world.clone()).await? {
+                return Ok(Err(reason));
+            }
+            let found =
+                gateway.check_tables(&CheckTablesRequest::default()).await.map_err(|error| error.to_string())?;
+            world.count("tables checked", found.tables);
+            Ok(found.faults.first().map_or(Ok(()), |fault| Err(format!("check_table found {fault:?}"))))
+        })
+    }
+}
