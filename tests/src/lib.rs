@@ -6,7 +6,7 @@
 //! src/source       what tidy reads: the tree's files, with comments, strings and inline tests told apart
 //! src/cluster      starts, kills and asks real processes
 //! src/postgres     a real PostgreSQL, the oracle of tests/slt
-//! src/diff         random statements on both, and the smallest that differ
+//! src/diff         random statements and programs on both, and the smallest that differ
 //! src/power        takes away what a killed process had not synced
 //! ```
 //!
@@ -19,6 +19,7 @@
 pub mod cluster;
 pub mod diff;
 pub mod known_failures;
+pub mod lock_waits;
 pub mod ports;
 pub mod postgres;
 pub mod power;

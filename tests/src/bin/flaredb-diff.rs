@@ -1,8 +1,8 @@
-//! `flaredb-diff`: random statements on FlareDB and on PostgreSQL; see [`tests::diff`].
+//! `flaredb-diff`: random statements or programs on FlareDB and on PostgreSQL; see [`tests::diff`].
 
 use std::{ops::Range, process::ExitCode};
 
-use tests::diff::{Settings, Subject, compare_random, compare_scripts};
+use tests::diff::{Settings, Subject, compare_random, compare_scripts, program};
 
 const USAGE: &str = "usage: ./dev diff [--release] [ARGUMENTS]
   --statements N   so many statements, over new seeds until then (10000)
@@ -12,13 +12,29 @@ const USAGE: &str = "usage: ./dev diff [--release] [ARGUMENTS]
   --workers N      so many FlareDB processes at a time (2)
   --replay FILE    the scripts of a file instead, as differences are printed
   --columns        queries over columns, as if all tables were large
-  --control        PostgreSQL in FlareDB's place: what differs then is the generator's fault";
+  --control        PostgreSQL in FlareDB's place: what differs then is the generator's fault
+
+  --programs N             so many whole programs instead, one for each seed from --seed on
+  --replay-programs FILE   the programs of a file, as differences are printed
+  --show-known             also prints the differences of the kinds in tests/known_failures.txt
+  --no-integrity-check     for a server without flaredb.check_table
+  --print                  prints the programs and runs nothing";
 
 struct Arguments {
     settings: Settings,
     subject: Subject,
     workers: usize,
     replay: Option<String>,
+    programs: ProgramArguments,
+}
+
+#[derive(Default)]
+struct ProgramArguments {
+    count: Option<u64>,
+    replay: Option<String>,
+    shows_known: bool,
+    skips_integrity_check: bool,
+    only_prints: bool,
 }
 
 #[tokio::main]
@@ -31,6 +47,9 @@ async fn main() -> anyhow::Result<ExitCode> {
         }
     };
     let failed = match &arguments.replay {
+        _ if arguments.programs.count.is_some() || arguments.programs.replay.is_some() => {
+            run_programs(&arguments).await?
+        }
         Some(file) => {
             let differ = compare_scripts(&std::fs::read_to_string(file)?, arguments.subject).await?;
             differ.iter().for_each(|script| println!("{script}"));
@@ -47,29 +66,54 @@ async fn main() -> anyhow::Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Returns whether a program has failed.
+async fn run_programs(Arguments { programs, settings, workers, .. }: &Arguments) -> anyhow::Result<bool> {
+    let checks_integrity = !programs.skips_integrity_check;
+    if let Some(file) = &programs.replay {
+        let differ = program::replay_programs(&std::fs::read_to_string(file)?, checks_integrity).await?;
+        differ.iter().for_each(|script| println!("{script}"));
+        println!("-- {} programs differ", differ.len());
+        return Ok(!differ.is_empty());
+    }
+    let seeds = settings.seeds.start..settings.seeds.start.saturating_add(programs.count.unwrap_or_default());
+    if programs.only_prints {
+        seeds.for_each(|seed| println!("-- seed {seed}\n{}", program::script(seed)));
+        return Ok(false);
+    }
+    let options = program::Options { workers: *workers, checks_integrity, shows_known: programs.shows_known };
+    let summary = program::compare_programs(seeds, options, &|script| println!("{script}")).await?;
+    // As comments, so that the whole output can be replayed.
+    summary.to_string().lines().for_each(|line| println!("-- {line}"));
+    Ok(!summary.failures.is_empty())
+}
+
 fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let settings = Settings { seeds: 1..u64::MAX, statements: 10_000, position: None };
-    let mut parsed = Arguments { settings, subject: Subject::FlareDb, workers: 2, replay: None };
+    let mut parsed = Arguments {
+        settings,
+        subject: Subject::FlareDb,
+        workers: 2,
+        replay: None,
+        programs: ProgramArguments::default(),
+    };
     let mut statements = None;
     while let Some(name) = given.next() {
-        let subject = match name.as_str() {
-            "--control" => Some(Subject::Control),
-            "--columns" => Some(Subject::Columns),
-            _ => None,
-        };
-        if let Some(subject) = subject {
-            parsed.subject = subject;
-            continue;
-        }
-        let value = given.next().ok_or(format!("{name} needs a value"))?;
-        let number = || value.parse::<u64>().map_err(|_| format!("{name}: not a number: {value}"));
+        let mut value = || given.next().ok_or(format!("{name} needs a value"));
+        let number = |value: String| value.parse::<u64>().map_err(|_| format!("{name}: not a number: {value}"));
         match name.as_str() {
-            "--statements" => statements = Some(number()?),
-            "--seed" => parsed.settings.seeds = number()?..u64::MAX,
-            "--seeds" => parsed.settings.seeds = range(&value)?,
-            "--position" => parsed.settings.position = Some(number()?),
-            "--workers" => parsed.workers = number()?.max(1) as usize,
-            "--replay" => parsed.replay = Some(value),
+            "--control" => parsed.subject = Subject::Control,
+            "--columns" => parsed.subject = Subject::Columns,
+            "--statements" => statements = Some(number(value()?)?),
+            "--seed" => parsed.settings.seeds = number(value()?)?..u64::MAX,
+            "--seeds" => parsed.settings.seeds = range(&value()?)?,
+            "--position" => parsed.settings.position = Some(number(value()?)?),
+            "--workers" => parsed.workers = number(value()?)?.max(1) as usize,
+            "--replay" => parsed.replay = Some(value()?),
+            "--programs" => parsed.programs.count = Some(number(value()?)?),
+            "--replay-programs" => parsed.programs.replay = Some(value()?),
+            "--show-known" => parsed.programs.shows_known = true,
+            "--no-integrity-check" => parsed.programs.skips_integrity_check = true,
+            "--print" => parsed.programs.only_prints = true,
             _ => return Err(format!("no option is called {name}")),
         }
     }

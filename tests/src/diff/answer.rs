@@ -172,7 +172,7 @@ fn close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) -> bool {
 }
 
 /// A message without names and numbers. Keywords stay: they say what a parser can't read.
-fn outline(message: &str) -> String {
+pub fn outline(message: &str) -> String {
     let mut outline = String::new();
     for (at, part) in message.lines().next().unwrap_or_default().split('"').enumerate() {
         let (quoted, keyword) = (at % 2 == 1, !part.contains(|letter: char| !letter.is_ascii_uppercase()));

@@ -22,7 +22,7 @@
 //!
 //! Where the answers differ, PostgreSQL is asked again with other plans. An answer that one of them gives is no difference; the summary names the case.
 //!
-//! What it does not do: statements that change the schema, sessions beside each other (`tests/schedules`), faults (`tests/sim`).
+//! Schema changes and concurrent sessions are the subject of [`program`]. Faults are the simulator's (`tests/sim`).
 
 mod answer;
 mod calls;
@@ -31,6 +31,7 @@ mod expression;
 mod grammar;
 mod kind;
 mod pair;
+pub mod program;
 mod query;
 mod report;
 mod run;

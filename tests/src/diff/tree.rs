@@ -3,7 +3,7 @@
 //! A tree is a text with holes for other trees, a list whose items may go, or a literal. Whether a tree that was made smaller
 //! still means something PostgreSQL decides: it refuses what does not.
 
-use super::kind::Kind;
+use super::{kind::Kind, program::Fact};
 
 /// What a tree can be replaced by: another one of its sort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,10 @@ pub struct Tree {
     /// What it is.
     pub sort: Sort,
     body: Body,
+    /// What this part does. A cut that removes the part removes its facts.
+    facts: Vec<Fact>,
+    /// A simpler text that shrinking may put in its place.
+    fallback: Option<&'static str>,
 }
 
 /// A value for a parameter.
@@ -68,10 +72,36 @@ pub struct Parameter {
     pub value: Option<String>,
 }
 
+impl<T: std::fmt::Display> From<T> for Tree {
+    fn from(text: T) -> Tree {
+        Tree::text(Sort::Part, text.to_string())
+    }
+}
+
 impl Tree {
+    fn new(sort: Sort, body: Body) -> Tree {
+        Tree { sort, body, facts: Vec::new(), fallback: None }
+    }
+
+    /// Records what this part does.
+    pub fn with(mut self, fact: Fact) -> Tree {
+        self.facts.push(fact);
+        self
+    }
+
+    /// Lets shrinking replace this part by `fallback`.
+    pub fn or(self, fallback: &'static str) -> Tree {
+        Tree { fallback: Some(fallback), ..Tree::form(Sort::Part, "{}", [self]) }
+    }
+
+    /// The facts of this tree and of all its parts.
+    pub fn facts(&self) -> Vec<&Fact> {
+        self.facts.iter().chain(self.children().iter().flat_map(Tree::facts)).collect()
+    }
+
     /// A text without holes.
     pub fn text(sort: Sort, text: impl Into<String>) -> Tree {
-        Tree { sort, body: Body::Form(vec![text.into()], vec![]) }
+        Tree::new(sort, Body::Form(vec![text.into()], vec![]))
     }
 
     /// `template` has `{}` where a tree stands.
@@ -79,17 +109,17 @@ impl Tree {
         let texts: Vec<String> = template.split("{}").map(String::from).collect();
         let holes: Vec<Tree> = holes.into_iter().collect();
         assert_eq!(texts.len(), holes.len() + 1, "{template}");
-        Tree { sort, body: Body::Form(texts, holes) }
+        Tree::new(sort, Body::Form(texts, holes))
     }
 
     /// Items of which shrinking leaves at least `least`.
     pub fn list(between: &'static str, least: usize, items: impl IntoIterator<Item = Tree>) -> Tree {
-        Tree { sort: Sort::Part, body: Body::List(between, least, items.into_iter().collect()) }
+        Tree::new(Sort::Part, Body::List(between, least, items.into_iter().collect()))
     }
 
     /// A literal.
     pub fn literal(literal: Literal) -> Tree {
-        Tree { sort: Sort::Value, body: Body::Literal(literal) }
+        Tree::new(Sort::Value, Body::Literal(literal))
     }
 
     fn children(&self) -> &[Tree] {
@@ -234,6 +264,7 @@ impl Tree {
         if self.sort == Sort::Value && size > 1 {
             found.extend(LEAVES.map(|leaf| (size - 1, Cut::Leaf(path.clone(), leaf))));
         }
+        found.extend(self.fallback.map(|leaf| (size - 1, Cut::Leaf(path.clone(), leaf))));
         if let Body::List(_, least, items) = &self.body {
             let mut width = items.len();
             while width > 0 {

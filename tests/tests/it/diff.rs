@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use tests::{
-    diff::{Report, Settings, Subject, compare_random, compare_scripts},
+    diff::{Report, Settings, Subject, compare_random, compare_scripts, program},
     source,
 };
 
@@ -40,4 +40,39 @@ async fn every_answer_is_certain() {
     let report = compare(1..21, 5_000, Subject::Control).await;
     assert!(report.failures().is_empty(), "{}", report.failures().join("\n"));
     assert!(report.refused < report.statements / 5, "most statements mean something: {}", report.summary());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_programs_differ_only_in_known_kinds() {
+    let options = program::Options { workers: 2, checks_integrity: true, shows_known: false };
+    let summary = program::compare_programs(1..31, options, &|_| {}).await.expect("the servers start");
+    assert!(summary.failures.is_empty(), "{}\n{summary}", summary.failures.join("\n"));
+    assert!(summary.equal > summary.programs * 2 / 3, "most programs are compared to their end: {summary}");
+    assert!(
+        summary.errors < summary.statements / 4 && summary.waits > 0,
+        "most statements succeed, some wait: {summary}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recorded_programs_agree() {
+    let scripts = std::fs::read_to_string(source::root().join("tests/programs.txt")).expect("the file is readable");
+    let differ = program::replay_programs(&scripts, true).await.expect("the programs run");
+    assert!(differ.is_empty(), "{}", differ.join("\n"));
+}
+
+/// Only FlareDB has the schema `flaredb`, which makes these programs differ on purpose.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn programs_show_differences_in_answers_contents_and_waits() {
+    let table = "a> CREATE TABLE t AS SELECT count(*) AS n FROM pg_namespace WHERE nspname = 'flaredb'";
+    let cases = [
+        ("a> TABLE t", "other rows"),
+        ("a> SELECT 1", "other contents at the end"),
+        ("a> SELECT 1 / n FROM t", "success instead of 22012"),
+        ("a> BEGIN\na> DELETE FROM t\nb> DELETE FROM t WHERE n = 1", "a wait instead of success"),
+    ];
+    let scripts = cases.map(|(steps, _)| format!("{table}\n{steps}")).join("\n\n");
+    let differ = program::replay_programs(&scripts, true).await.expect("the programs run");
+    let titles = Vec::from_iter(differ.iter().filter_map(|script| script.lines().next()));
+    assert_eq!(titles, cases.map(|(_, symptom)| format!("-- {symptom} (no title)")));
 }

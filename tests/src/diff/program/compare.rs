@@ -1,0 +1,205 @@
+//! Compares two runs of a program, and tells differences from what SQL leaves open.
+
+use std::fmt::{self, Write};
+
+use super::{
+    Fact,
+    server::{Event, INSPECTOR, Trace},
+    step::{Isolation, block_of},
+};
+use crate::diff::answer::Answer;
+
+/// How a difference shows. Shrinking keeps it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    /// A statement returns or changes other rows.
+    Rows,
+    /// A table or sequence differs at the end.
+    Contents,
+    /// The outcomes of PostgreSQL and FlareDB: an SQLSTATE, `success` or `a wait`.
+    Outcome(String, String),
+    /// An error of class XX, a lost connection or a hang.
+    Internal,
+    /// The integrity check fails.
+    Corruption,
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Symptom::Rows => write!(f, "other rows"),
+            Symptom::Contents => write!(f, "other contents at the end"),
+            Symptom::Outcome(theirs, ours) => write!(f, "{ours} instead of {theirs}"),
+            Symptom::Internal => write!(f, "an internal error"),
+            Symptom::Corruption => write!(f, "the integrity check fails"),
+        }
+    }
+}
+
+/// The result of a comparison.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The runs agree to their end.
+    Equal,
+    /// The runs part at a point where both are right, for this reason.
+    Unspecified(&'static str),
+    /// FlareDB is wrong at the step of this position.
+    Different(Symptom, usize),
+}
+
+/// Beginnings of the SQLSTATEs that a single row can cause. With several such rows, any of their errors may come first.
+const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "40001", "55P03"];
+/// Beginnings of the SQLSTATEs that a statement can have before it reads a row. Their order is open too.
+const STATEMENT_ERRORS: [&str; 6] = ["42", "0A", "2B", "3F", "55", "25006"];
+
+fn is_in(group: &[&str], state: &str) -> bool {
+    group.iter().any(|prefix| state.starts_with(prefix))
+}
+
+fn agree(theirs: &Event, ours: &Event) -> bool {
+    theirs.step == ours.step
+        && match (&theirs.answer, &ours.answer) {
+            (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) => {
+                let both_in = |group| is_in(group, a) && is_in(group, b);
+                a == b || b == "0A000" || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
+            }
+            (a, b) => a == b,
+        }
+}
+
+/// The number of events on which two runs agree from their start.
+pub fn common_prefix(theirs: &Trace, ours: &Trace) -> usize {
+    theirs.events.iter().zip(&ours.events).take_while(|(a, b)| agree(a, b)).count()
+}
+
+/// Both runs of a program.
+pub struct Comparison {
+    /// The run on PostgreSQL.
+    pub postgres: Trace,
+    /// The run on FlareDB.
+    pub flaredb: Trace,
+    /// What the integrity check has found.
+    pub corruption: Option<String>,
+}
+
+impl Comparison {
+    /// Judges the first disagreement. Internal errors and corruption count wherever they appear.
+    pub fn verdict(&self) -> Verdict {
+        let internal = self.flaredb.events.iter().find(|event| match &event.answer {
+            Some(Answer::Refused(state, _)) => state.starts_with("XX"),
+            answer => matches!(answer, Some(Answer::Lost(_))),
+        });
+        if let Some(event) = internal {
+            return Verdict::Different(Symptom::Internal, event.step);
+        }
+        if self.corruption.is_some() {
+            return Verdict::Different(Symptom::Corruption, self.flaredb.steps.len());
+        }
+        let at = common_prefix(&self.postgres, &self.flaredb);
+        let (Some(theirs), Some(ours)) = (self.postgres.events.get(at), self.flaredb.events.get(at)) else {
+            return Verdict::Equal;
+        };
+        // Events of different steps mean that a waiting step has ended on one server only.
+        let step = if self.waiters(at).contains(&ours.step) { ours.step } else { theirs.step };
+        let outcomes = [theirs, ours].map(|event| match event.answer.as_ref().filter(|_| event.step == step) {
+            None => WAIT,
+            Some(Answer::Refused(state, _)) => state,
+            Some(_) => SUCCESS,
+        });
+        if let Some(reason) = self.unspecified(at, step, outcomes) {
+            return Verdict::Unspecified(reason);
+        }
+        let symptom = match outcomes {
+            [SUCCESS, SUCCESS] if self.flaredb.steps[step].session == INSPECTOR => Symptom::Contents,
+            [SUCCESS, SUCCESS] => Symptom::Rows,
+            [theirs, ours] => Symptom::Outcome(theirs.to_owned(), ours.to_owned()),
+        };
+        Verdict::Different(symptom, step)
+    }
+
+    /// The steps that wait after the first `events` events.
+    fn waiters(&self, events: usize) -> Vec<usize> {
+        let mut waiters = Vec::new();
+        for event in &self.postgres.events[..events] {
+            waiters.retain(|step| *step != event.step);
+            waiters.extend(event.answer.is_none().then_some(event.step));
+        }
+        waiters
+    }
+
+    fn unspecified(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<&'static str> {
+        let steps = &self.flaredb.steps;
+        let errors = [&self.postgres, &self.flaredb].map(|trace| trace.error(step));
+        if errors[1] == Some("0A000") {
+            return Some("a refusal after a wait");
+        }
+        if outcomes[0] == "40P01" || (0..=at).any(|events| self.waiters(events).len() > 1) {
+            return Some("the victim of a deadlock, or the order of two waiting sessions");
+        }
+        let skips = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::SkipsLocked(_)));
+        let meets_lock = skips || outcomes.iter().any(|outcome| [WAIT, "55P03", "40P01"].contains(outcome));
+        if meets_lock && self.waiters(at).iter().any(|waiter| *waiter != step) {
+            return Some("the locks that a waiting statement holds already");
+        }
+        if outcomes.contains(&WAIT) && errors.iter().all(Option::is_some) {
+            return Some("whether a statement fails before or after its wait");
+        }
+        let (begin, level) = block_of(steps, step)?;
+        let since_begin = self.flaredb.events[..at].iter().skip_while(|event| event.step != begin);
+        let mut others =
+            since_begin.map(|event| &steps[event.step]).filter(|other| other.session != steps[step].session);
+        (level == Isolation::Serializable && outcomes.contains(&"40001") && others.next().is_some())
+            .then_some("when a serializable conflict is reported")
+    }
+
+    /// The program as a script, with waits, errors and the answers that differ as comments.
+    pub fn script(&self) -> String {
+        let mut text = String::new();
+        let mut line = |line: String| writeln!(text, "{line}").expect("a String takes everything");
+        for (at, step) in self.flaredb.steps.iter().enumerate() {
+            let (theirs, ours) = (&self.postgres, &self.flaredb);
+            let is_same_error = theirs.error(at).is_some() && theirs.error(at) == ours.error(at);
+            let is_same_answer = is_same_error || theirs.answer(at) == ours.answer(at);
+            let differs = !is_same_answer || theirs.has_waited(at) != ours.has_waited(at);
+            match step.session {
+                INSPECTOR if differs => line(format!("-- at the end: {}", step.tree.sql(0))),
+                INSPECTOR => continue,
+                _ => line(step.to_string()),
+            }
+            if differs {
+                line(format!("  -- PostgreSQL: {}", describe(theirs, ours, at)));
+                line(format!("  -- FlareDB:    {}", describe(ours, theirs, at)));
+            } else if is_same_error || theirs.has_waited(at) {
+                line(format!("  -- both: {}", describe(theirs, &Trace::default(), at)));
+            }
+        }
+        self.corruption.iter().for_each(|finding| line(format!("-- {finding}")));
+        text
+    }
+}
+
+const WAIT: &str = "a wait";
+const SUCCESS: &str = "success";
+/// Characters of an answer that a script shows.
+const ANSWER_WIDTH_MAX: usize = 400;
+
+/// The outcome of a step, without the rows that the other run has too.
+fn describe(trace: &Trace, other: &Trace, step: usize) -> String {
+    let answer = match (trace.answer(step), other.answer(step)) {
+        (Some(Answer::Rows(header, rows)), _) if rows.is_empty() => header.join(", "),
+        (Some(Answer::Rows(header, rows)), Some(Answer::Rows(_, other))) if rows == other => header.join(", "),
+        (Some(Answer::Rows(_, rows)), Some(Answer::Rows(_, other))) => {
+            let mut rest = rows.clone();
+            for row in other {
+                if let Ok(at) = rest.binary_search(row) {
+                    rest.remove(at);
+                }
+            }
+            format!("{} common rows and {}", rows.len() - rest.len(), Answer::Rows(vec![], rest))
+        }
+        (Some(answer), _) => answer.to_string(),
+        (None, _) => "not run".to_owned(),
+    };
+    let wait = if trace.has_waited(step) { "waits, then " } else { "" };
+    wait.chars().chain(answer.replace('\n', " ").chars().take(ANSWER_WIDTH_MAX)).collect()
+}

@@ -1,0 +1,58 @@
+//! What the parts of a statement do. The generator records it, so that nothing has to be read back from SQL text.
+
+/// Identifies a table together with its partitions, inheritance children, views and later namesakes.
+pub type TableId = usize;
+
+/// The way in which a statement writes a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// INSERT or COPY.
+    Insert,
+    /// UPDATE.
+    Update,
+    /// DELETE.
+    Delete,
+    /// MERGE.
+    Merge,
+}
+
+/// A property of one part of a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fact {
+    /// Creates the function, view, cursor or prepared statement of this name.
+    Defines(String),
+    /// Runs the object of this name.
+    Uses(String),
+    /// Creates a trigger, default, policy or rule, which runs when the table is written.
+    AttachesTo(TableId),
+    /// Reads the table, other than as the target of a write.
+    Reads(TableId),
+    /// Writes the table.
+    Writes(TableId, Command),
+    /// An ON CONFLICT clause.
+    OnConflict(TableId),
+    /// A WITH query that writes the table.
+    WritingWith(TableId),
+    /// Assigns to the table's primary key.
+    SetsKey(TableId),
+    /// A locking clause.
+    Locks(TableId),
+    /// SKIP LOCKED.
+    SkipsLocked(TableId),
+    /// LIMIT, EXISTS, INTO or a cursor: the consumer may want only the first rows.
+    StopsEarly,
+    /// Calls a function that writes, or draws from a sequence.
+    SideEffect,
+    /// A query of a function or trigger whose result shows which of the calling statement's writes it sees.
+    Observes(TableId),
+    /// A foreign key: the referencing table, and the referenced one.
+    ForeignKey(TableId, TableId),
+    /// A trigger FOR EACH STATEMENT, or one with transition tables.
+    StatementTrigger,
+    /// A trigger function that is declared STABLE.
+    StableTrigger,
+    /// Records `current_user` or `pg_trigger_depth()`.
+    RecordsCaller,
+    /// Alters, indexes or truncates a table.
+    SchemaChange,
+}

@@ -1,0 +1,123 @@
+//! Changes of the schema and of settings in the middle of a program.
+
+use super::{Fact, Feature, Generator, RelationKind, Tree};
+
+impl Generator {
+    /// `scope` is `LOCAL ` or empty.
+    pub(super) fn set_time_zone(&self, scope: &str) -> Tree {
+        sql!("SET {}TIME ZONE '{}'", scope, self.pick(&["UTC", "Asia/Tokyo", "America/Chicago"]))
+    }
+
+    /// Changes a setting that decides what statements mean, if the program has a feature with one.
+    pub(super) fn setting(&self, in_block: bool) -> Option<Tree> {
+        let scope = if in_block && self.chance(40) { "LOCAL " } else { "" };
+        choose!(self;
+            1 => None,
+            9 if self.has(Feature::TimeZones) => Some(self.set_time_zone(scope)),
+            9 if self.has(Feature::Roles) => Some(sql!("SET {}ROLE {}", scope, self.pick(&["alice", "bob", "alice", "NONE"]))),
+            9 if self.has(Feature::Namesakes) =>
+                Some(sql!("SET {}search_path = {}", scope, self.pick(&["app, public", "app, public", "public, app", "public"]))),
+        )
+    }
+
+    /// Creates an object whose name earlier definitions and statements use for another one.
+    pub(super) fn namesake(&self) -> Vec<Tree> {
+        let name = self.table().name;
+        let table = |schema: &str| {
+            let copy = format!("{schema}.{name}");
+            let prefix = if schema == "app" { "TABLE app." } else { "TEMP TABLE " };
+            let mut statements = vec![sql!("CREATE {}{} (LIKE public.{} INCLUDING ALL)", prefix, &name, &name)];
+            statements.push(self.initial_rows(&copy));
+            statements.extend(self.has(Feature::Roles).then(|| sql!("GRANT ALL ON {} TO alice, bob", &copy)));
+            statements
+        };
+        let function = |signature: &str, result: &str| {
+            sql!("CREATE FUNCTION {} IMMUTABLE {}", signature, self.function_body(result))
+        };
+        let has_functions = self.has(Feature::PureFunctions);
+        choose!(self;
+            6 => table("app"),
+            1 => table("pg_temp"),
+            1 => vec![function("public.upper(varchar) RETURNS text", "'bad'::text")],
+            6 if has_functions => {
+                let signature = self.pick(&["public.weight(int)", "app.weight(bigint)", "app.weight(int)"]);
+                vec![function(&format!("{signature} RETURNS int"), self.pick(&["2", "$1::int * 9"]))]
+            },
+            3 if has_functions =>
+                vec![function(self.pick(&["public.norm(varchar) RETURNS text", "app.norm(text) RETURNS text"]), "$1 || '!'")],
+            2 if has_functions => vec![
+                sql!("ALTER FUNCTION public.weight(bigint) RENAME TO weight{}", self.fresh()),
+                function("public.weight(bigint) RETURNS int", "$1::int * 5"),
+            ],
+            1 if self.has(Feature::Domains) => vec![sql!("CREATE DOMAIN app.amount AS int CHECK (VALUE > 2)")],
+        )
+    }
+
+    /// One change of the schema. A change that would break most later statements comes with its repair.
+    pub(super) fn schema_change(&self) -> Vec<Tree> {
+        let table = self.table();
+        let (name, other) = (&table.name, format!("other{}", self.fresh()));
+        let statements = choose!(self;
+            10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
+            3 => vec![self.create_index()],
+            1 => vec![sql!("REINDEX TABLE {}", name)],
+            2 => vec![sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")), self.initial_rows(name)],
+            2 => [("u", &other[..]), ("n", "u"), (&other[..], "n")]
+                .map(|(from, to)| sql!("ALTER TABLE {} RENAME {} TO {}", name, from, to)).to_vec(),
+            2 => vec![
+                sql!("ALTER TABLE {} RENAME TO {}", name, &other),
+                sql!("CREATE TABLE public.{} (LIKE {} INCLUDING ALL)", name, &other),
+                self.initial_rows(name),
+            ],
+            2 => vec![
+                sql!("CREATE TABLE {} (LIKE {} INCLUDING ALL)", &other, name),
+                sql!("DROP TABLE {}{}", name, self.maybe(30, || " CASCADE")),
+                sql!("ALTER TABLE {} RENAME TO {}", &other, name),
+            ],
+            1 => vec![sql!("ALTER TABLE {} DROP s{}", name, self.maybe(30, || " CASCADE")), sql!("ALTER TABLE {} ADD s text", name)],
+            1 => vec![sql!("CREATE {} {} AS {}", self.pick(&["TABLE", "MATERIALIZED VIEW"]), &other, self.select("x.*".into(), 0))],
+            1 if self.has(Feature::PureFunctions) => vec![sql!("DROP FUNCTION norm(text){}", self.maybe(30, || " CASCADE"))],
+            2 if self.has(Feature::Domains) => vec![sql!("ALTER DOMAIN amount SET DEFAULT {}", self.constant("n"))],
+            3 if self.has(Feature::ForeignKeys) => {
+                let add = |key| sql!("ALTER TABLE {} ADD CONSTRAINT {}_ref {}", name, name, key);
+                let drop = sql!("ALTER TABLE {} DROP CONSTRAINT IF EXISTS {}_ref", name, name);
+                [drop].into_iter().chain(self.foreign_key(table.table).map(add)).collect()
+            },
+            2 if self.has(Feature::Roles) => vec![self.create_policy(&table)],
+            3 if self.has(Feature::Roles) =>
+                vec![sql!("REVOKE {} ON {} FROM alice", self.pick(&["SELECT", "INSERT", "UPDATE", "DELETE"]), self.relation().name)],
+            9 if !self.partition_bounds.is_empty() => self.reattach(),
+            6 if self.has(Feature::Inheritance) && table.kind == RelationKind::Table =>
+                vec![sql!("CREATE {}TABLE {} () INHERITS ({})", self.maybe(60, || "TEMP "), &other, name), self.initial_rows(&other)],
+        );
+        statements.into_iter().map(|statement| statement.with(Fact::SchemaChange)).collect()
+    }
+
+    fn alter_action(&self) -> Tree {
+        let column = self.pick(&self.columns()[3..]);
+        choose!(self;
+            3 => sql!("ADD c{} {} DEFAULT {}", self.fresh(), self.column_type(column), self.constant(column)),
+            3 => sql!("ALTER {} SET DEFAULT {}", column, self.constant(column)),
+            1 => sql!("ALTER {} DROP DEFAULT", column),
+            1 => sql!("ALTER {} {} NOT NULL", column, self.pick(&["SET", "DROP"])),
+            2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer("")))),
+            3 => sql!("ADD {}{}", self.check(), self.maybe(25, || " NOT VALID")),
+            1 => sql!("DROP CONSTRAINT IF EXISTS valid"),
+            1 => sql!("ADD UNIQUE (id, n)"),
+            2 if self.has(Feature::Triggers) => sql!("{} TRIGGER USER", self.pick(&["DISABLE", "ENABLE"])),
+            2 if self.has(Feature::Roles) => sql!(self.pick(&["OWNER TO alice", "FORCE ROW LEVEL SECURITY"])),
+        )
+    }
+
+    /// Detaches a partition, changes it, and attaches it again.
+    fn reattach(&self) -> Vec<Tree> {
+        let (parent, name, bound) = self.pick(&self.partition_bounds);
+        let change = choose!(self;
+            1 => sql!("ALTER TABLE {} DROP CONSTRAINT IF EXISTS valid, ADD CONSTRAINT valid {}", &name, self.check()),
+            1 => sql!("INSERT INTO {} (id, ref, n) VALUES ({}, {}, 1)", &name, self.constant("id"), self.constant("ref")),
+            1 => self.write(),
+        );
+        let attach = sql!("ALTER TABLE {} ATTACH PARTITION {} {}", &parent, &name, bound);
+        vec![sql!("ALTER TABLE {} DETACH PARTITION {}", &parent, &name), change, attach]
+    }
+}

@@ -1,0 +1,154 @@
+//! Statements that write rows. The target has the alias `x`. `input` names a WITH query with the columns `id` and `n`.
+
+use super::{Command, Fact, Feature, Generator, Relation, Tree};
+use crate::diff::program::step::{Action, Step};
+
+impl Generator {
+    /// A writing statement that returns no rows.
+    pub(super) fn write(&self) -> Tree {
+        choose!(self;
+            10 => self.modify(&self.relation(), None),
+            3 if self.has(Feature::Merge) => self.merge(),
+            3 if self.has(Feature::WritingWith) => self.writing_with(false),
+        )
+    }
+
+    /// A query or a writing statement.
+    pub(super) fn statement(&self) -> Tree {
+        choose!(self;
+            9 => self.write(),
+            3 => sql!("{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).or("")),
+            5 => self.query(),
+            3 if self.has(Feature::Locking) => self.select(self.outputs(), 100),
+            1 if self.has(Feature::WritingWith) => self.writing_with(true),
+            4 if !self.routines.is_empty() => self.routine_call(),
+        )
+    }
+
+    fn modify(&self, target: &Relation, input: Option<&str>) -> Tree {
+        choose!(self;
+            4 => self.insert(target, input),
+            5 => {
+                let (rows, row) = self.target_rows("FROM", input);
+                sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(target, row), rows)
+                    .with(Fact::Writes(target.table, Command::Update))
+            },
+            2 => sql!("DELETE FROM {} x{}", self.scan(target), self.target_rows("USING", input).0)
+                .with(Fact::Writes(target.table, Command::Delete)),
+        )
+    }
+
+    /// The clauses that choose the rows of an UPDATE or DELETE, and the row that SET may read.
+    fn target_rows(&self, keyword: &str, input: Option<&str>) -> (Tree, &'static str) {
+        let (other, column) = (self.relation(), self.pick(&["id", "id", "ref"]));
+        let with = input.unwrap_or_default();
+        choose!(self;
+            10 => (sql!(" WHERE {}", self.condition("x.")), "x."),
+            2 => (
+                sql!(" {} {} j WHERE j.id = x.{} AND {}", keyword, self.source(&other), column, self.condition("j.")).or(""),
+                if self.is_keyed(&other) { "j." } else { "x." },
+            ),
+            2 if self.has(Feature::Locking) => {
+                let (limit, lock) = (sql!("{} LIMIT 1", self.total_order(&other)), self.locking_clause(&other).or(""));
+                let query = sql!("SELECT x.id FROM {} x{}{}{}", self.source(&other), self.filter(), limit, lock);
+                (sql!(" WHERE x.id = {}", sql!("({})", query).or("1")), "x.")
+            },
+            20 if input.is_some() => (sql!(" WHERE x.{} IN (SELECT id FROM {})", column, with).or(""), "x."),
+            8 if input.is_some() => (sql!(" {} {} WHERE {}", keyword, with, self.condition("x.")).or(""), "x."),
+        )
+    }
+
+    fn some_columns(&self) -> Vec<&'static str> {
+        self.columns().into_iter().filter(|column| *column == "id" || self.chance(65)).collect()
+    }
+
+    fn insert(&self, target: &Relation, input: Option<&str>) -> Tree {
+        let is_upsert = self.chance(self.share(Feature::Upserts, 60));
+        let columns = self.some_columns();
+        let value = |column: &&str| match *column {
+            "id" if self.chance(if is_upsert { 55 } else { 8 }) => self.key(),
+            "u" if is_upsert && self.chance(20) => self.key(),
+            _ => self.new_value(column),
+        };
+        let row = || sql!("({})", Tree::list(", ", columns.len(), columns.iter().map(value)));
+        let offset = if is_upsert { self.between(0, 2) } else { self.fresh() };
+        let other = self.relation();
+        let rows = choose!(self;
+            7 => sql!("({}) VALUES {}", columns.join(", "), self.several(", ", 3, row)),
+            2 => sql!(
+                "(id, ref, n, s) SELECT x.id + {}, x.ref, {}, x.s FROM {} x{}{}",
+                offset, self.integer("x."), self.source(&other), self.filter(), self.total_order(&other),
+            ),
+            1 => sql!("(id, n) SELECT i + {}, {} FROM generate_series(1, 3) i", offset, self.new_value("n")),
+            14 if input.is_some() => sql!(
+                "(id, {}) SELECT id + {}, id FROM {} ORDER BY id", self.pick(&["ref", "n"]), offset, input.unwrap_or_default(),
+            ).or("(id) VALUES (1)"),
+        );
+        let conflict =
+            if is_upsert { self.on_conflict(target).with(Fact::OnConflict(target.table)).or("") } else { sql!("") };
+        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict)
+            .with(Fact::Writes(target.table, Command::Insert))
+    }
+
+    fn on_conflict(&self, target: &Relation) -> Tree {
+        choose!(self;
+            2 => sql!(" ON CONFLICT DO NOTHING"),
+            1 if !target.keys.is_empty() => sql!(" ON CONFLICT ({}) DO NOTHING", self.pick(&target.keys)),
+            4 if !target.keys.is_empty() => sql!(
+                " ON CONFLICT ({}) DO UPDATE SET {}{}",
+                self.pick(&target.keys), self.assignments(target, self.pick(&["x.", "excluded."])),
+                self.maybe(25, || sql!(" WHERE {}", self.predicate("x."))),
+            ),
+        )
+    }
+
+    fn merge(&self) -> Tree {
+        let target = self.stored_relation();
+        let guard = |row| sql!(" AND {}", self.predicate(row));
+        let arms = [
+            sql!("WHEN MATCHED{} THEN {}", guard("x."), self.pick(&["DELETE", "DELETE", "DO NOTHING"])),
+            sql!("WHEN MATCHED{} THEN UPDATE SET {}", self.maybe(30, || guard("j.")), self.assignments(&target, "j.")),
+            sql!(
+                "WHEN NOT MATCHED{} THEN INSERT (id, ref, n) VALUES (j.id, j.ref, {})",
+                self.maybe(30, || guard("j.")),
+                self.new_value("n"),
+            ),
+        ];
+        let left_out = self.between(0, 4) as usize;
+        let arms = arms.into_iter().enumerate().filter(|(at, _)| *at != left_out).map(|(_, arm)| arm);
+        let outputs = sql!("x.id + {} AS {}", self.between(0, 3), self.columns().join(", x."));
+        let source = sql!("SELECT {} FROM {} x{}", outputs, self.source(&self.relation()), self.filter());
+        sql!("MERGE INTO {} x USING ({}) j ON x.id = j.id {}", self.scan(&target), source, Tree::list(" ", 1, arms))
+            .with(Fact::Writes(target.table, Command::Merge))
+    }
+
+    fn writing_with(&self, returns_rows: bool) -> Tree {
+        let (mut parts, mut input) = (Vec::new(), None);
+        for name in &["w1", "w2"][..self.pick(&[1, 1, 1, 2])] {
+            let target = self.pick(&self.relations);
+            let part =
+                sql!("{} RETURNING x.id, x.n", self.modify(&target, input)).with(Fact::WritingWith(target.table));
+            parts.push(sql!("{} AS ({})", name, part.or("SELECT 1 AS id, 1 AS n")));
+            input = Some(*name);
+        }
+        let main = match returns_rows {
+            true => sql!("SELECT w1.*, x.n FROM w1 LEFT JOIN {} x USING (id)", self.source(&self.relation())),
+            false => self.modify(&self.relation(), input),
+        };
+        sql!("{}{}", sql!("WITH {} ", Tree::list(", ", 1, parts)).or(""), main.or("SELECT 1"))
+    }
+
+    pub(super) fn copy(&self, session: char, target: &Relation) -> Step {
+        let columns = self.some_columns();
+        let field = |column: &&str| format!("\"{}\"", self.datum(column, self.chance(90)).replace('"', "\"\""));
+        let lines =
+            Vec::from_iter((0..self.between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
+        let filter = self.maybe(10, || " WHERE id % 2 = 0");
+        let tree = sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.name(target), columns.join(", "), filter);
+        Step {
+            session,
+            action: Action::Copy(lines.join(";")),
+            tree: tree.with(Fact::Writes(target.table, Command::Insert)),
+        }
+    }
+}

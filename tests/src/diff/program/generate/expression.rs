@@ -1,0 +1,177 @@
+//! Values and conditions. `row` is the prefix of a row's columns: `x.`, `NEW.` or nothing.
+
+use super::{Fact, Feature, Generator, Relation, Tree};
+
+impl Generator {
+    /// The columns that statements write.
+    pub(super) fn columns(&self) -> Vec<&'static str> {
+        let optional = [(Feature::TimeZones, "at"), (Feature::Json, "doc"), (Feature::Domains, "pair")];
+        let optional = optional.into_iter().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| name);
+        ["id", "ref", "u", "n", "s"].into_iter().chain(optional).collect()
+    }
+
+    /// A key that is likely to exist.
+    pub(super) fn key(&self) -> Tree {
+        choose!(self;
+            12 if self.has_parameter.get() => "$1".into(),
+            5 => self.between(1, 2).into(),
+            3 => self.between(1, 5).into(),
+            1 => self.serial.get().into(),
+        )
+    }
+
+    /// A column's value in text form. A `valid` one passes all generated checks.
+    pub(super) fn datum(&self, column: &str, valid: bool) -> String {
+        match (column, valid) {
+            ("id" | "u", true) => self.fresh().to_string(),
+            ("id" | "u", false) => self.between(1, 4).to_string(),
+            ("ref", true) => self.between(1, 3).to_string(),
+            ("n", true) => self.between(0, 4).to_string(),
+            ("s", true) => self.pick(&["a", "b", "A", "c", "a", "b", "o'c", "o''c"]).to_owned(),
+            ("s", false) => "bad".to_owned(),
+            ("at", true) => format!("2024-01-0{} {}:00", self.between(1, 2), self.pick(&["03", "12", "21"])),
+            ("at", false) => "2023-12-31 21:00".to_owned(),
+            ("doc", _) => self.pick(&["[]", "[1, 2]", "[\"a\"]", "[2, \"b\", {\"k\": 1}]"]).to_owned(),
+            ("pair", _) => format!("({},1.255)", self.datum("n", valid)),
+            _ => self.pick(&["-1", "99"]).to_owned(),
+        }
+    }
+
+    pub(super) fn literal(&self, column: &str, valid: bool) -> String {
+        let datum = self.datum(column, valid);
+        if ["id", "ref", "u", "n"].contains(&column) { datum } else { format!("'{}'", datum.replace('\'', "''")) }
+    }
+
+    /// An immutable expression without columns, as in a default or VALUES.
+    pub(super) fn constant(&self, column: &str) -> Tree {
+        let literal = self.literal(column, self.chance(94));
+        let has_functions = self.has(Feature::PureFunctions);
+        choose!(self;
+            12 => literal.into(),
+            1 if column != "id" => "NULL".into(),
+            1 if column == "n" => sql!("- -{}", self.between(0, 4)).or("1"),
+            5 if column == "n" && has_functions => sql!("weight({})", literal).or("1"),
+            5 if column == "s" && has_functions => sql!("{}({}::varchar)", self.pick(&["norm", "upper"]), literal).or("'a'"),
+            4 if column == "pair" => sql!("ROW({}, 2.345)::pair", self.constant("n")),
+        )
+    }
+
+    /// An immutable integer expression over a row.
+    pub(super) fn integer(&self, row: &str) -> Tree {
+        let column = format!("{row}{}", self.pick(&["n", "n", "n", "id", "ref", "u"]));
+        choose!(self;
+            6 => column.into(),
+            3 => sql!("{} {} {}", column, self.pick(&["+", "+", "%"]), self.between(1, 3)),
+            1 => sql!("coalesce({}, 0)", column),
+            1 => sql!("length({}s)", row),
+            1 => sql!("CASE WHEN {} THEN {} ELSE 2 END", self.predicate(row), column).or("2"),
+            5 if self.has(Feature::PureFunctions) => sql!("weight({})", column).or("1"),
+            1 if self.has(Feature::Domains) => sql!("({}pair).a", row).or("1"),
+            1 if self.has(Feature::Json) => sql!("jsonb_array_length({}doc)", row).or("1"),
+        )
+    }
+
+    /// An immutable text expression over a row.
+    pub(super) fn text(&self, row: &str) -> Tree {
+        choose!(self;
+            2 => sql!("{}s", row),
+            2 => sql!("upper({}s::varchar)", row),
+            2 => sql!("{}s || {}", row, self.literal("s", true)),
+            4 if self.has(Feature::PureFunctions) => sql!("norm({}s::varchar)", row).or("'a'"),
+        )
+    }
+
+    /// An immutable condition on a row.
+    pub(super) fn predicate(&self, row: &str) -> Tree {
+        let operator = self.pick(&["=", "<", "<=", ">", ">=", "<>"]);
+        choose!(self;
+            8 => sql!("{} {} {}", self.integer(row), operator, self.between(1, 3)),
+            2 => sql!("{} {} {}", self.text(row), operator, self.literal("s", true)),
+            1 => sql!("{}{} IS {}NULL", row, self.pick(&["ref", "u", "n"]), self.pick(&["", "NOT ", "NOT "])),
+            1 => sql!("{}s <> '{}'", row, self.pick(&["for update", "skip locked", "nowait", "returning", "--"])),
+            2 => sql!("({})", Tree::list(self.pick(&[" AND ", " OR "]), 1, [self.predicate(row), self.predicate(row)])),
+            9 if self.has(Feature::TimeZones) => sql!("{}at {} {}", row, operator, self.literal("at", true)),
+            2 if self.has(Feature::Json) => sql!("{}doc @> '[2]'", row),
+        )
+    }
+
+    /// A condition that may read other rows.
+    pub(super) fn condition(&self, row: &str) -> Tree {
+        let (column, other) = (self.pick(&["id", "ref", "n"]), self.source(&self.relation()));
+        let condition = choose!(self;
+            9 => sql!("{}id = {}", row, self.key()),
+            3 => sql!("{}{} = {}", row, self.pick(&["u", "u", "ref", "n"]), self.key()),
+            2 => sql!("{}id IN ({}, {})", row, self.key(), self.key()),
+            2 => sql!("{}{} BETWEEN {} AND 4", row, column, self.key()),
+            8 => self.predicate(row),
+            2 => sql!("{}id IN (SELECT y.{} FROM {} y WHERE {})", row, column, other, self.predicate("y.").or("true")),
+            2 if !row.is_empty() => sql!(
+                "{}EXISTS (SELECT FROM {} y WHERE y.{} = {}{}{})",
+                self.pick(&["", "NOT "]), other, column, row, self.pick(&[column, "id"]),
+                self.maybe(50, || sql!(" AND y.id < {}id", row)),
+            ),
+        );
+        condition.or("true")
+    }
+
+    /// A call that must happen once for each row. It stands only where SQL fixes the number of calls.
+    pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
+        let call = choose!(self;
+            6 => sql!("note({})", argument).with(Fact::SideEffect),
+            1 => sql!("next_number()").with(Fact::SideEffect),
+            2 => sql!("peek()").with(Fact::Uses("peek".into())),
+        );
+        call.or("1")
+    }
+
+    /// A value for a column of an inserted row.
+    pub(super) fn new_value(&self, column: &str) -> Tree {
+        choose!(self;
+            10 => self.constant(column),
+            6 if column == "n" && self.has(Feature::VolatileFunctions) => self.volatile_call(self.key()),
+            1 if column == "n" => sql!("(SELECT count(*)::int FROM {})", self.source(&self.relation())).or("1"),
+            3 if column == "s" && self.has(Feature::Roles) => "current_user".into(),
+        )
+    }
+
+    /// The SET list for the target `x`. `row` is the target or a row that is joined to it.
+    pub(super) fn assignments(&self, target: &Relation, row: &str) -> Tree {
+        let mut columns = self.columns();
+        columns.retain(|column| self.chance(if *column == "n" { 60 } else { 16 }));
+        if columns.is_empty() {
+            columns.push("n");
+        }
+        let assignment = |column| {
+            let tree = sql!("{} = {}", column, self.updated_value(column, row));
+            if column == "id" { tree.with(Fact::SetsKey(target.table)) } else { tree }
+        };
+        Tree::list(", ", 1, columns.into_iter().map(assignment))
+    }
+
+    fn updated_value(&self, column: &str, row: &str) -> Tree {
+        choose!(self;
+            4 => self.new_value(column),
+            2 => sql!("{}{}", row, column),
+            1 if column != "id" => "DEFAULT".into(),
+            6 if column == "id" || column == "u" => sql!("x.{} + {}", column, self.pick(&[1, 10, 10, 20, 20, 30])),
+            5 if column == "n" => sql!("x.n + {}", self.integer(row).or("1")),
+            3 if column == "n" => self.integer(row),
+            1 if column == "n" => self.scalar_subquery(row),
+            5 if column == "n" && self.has(Feature::VolatileFunctions) => self.volatile_call(self.integer(row)),
+            5 if column == "s" => self.text(row),
+            4 if column == "at" => sql!("date_trunc('day', {}at) + interval '1 day'", row),
+            8 if column == "doc" => self.json_subquery(row),
+        )
+    }
+
+    pub(super) fn scalar_subquery(&self, row: &str) -> Tree {
+        let (aggregate, source) = (self.pick(&["count", "max", "sum"]), self.source(&self.relation()));
+        sql!("(SELECT {}(y.n)::int FROM {} y WHERE y.{} = {}id)", aggregate, source, self.pick(&["id", "ref"]), row)
+            .or("1")
+    }
+
+    pub(super) fn json_subquery(&self, row: &str) -> Tree {
+        let (element, suffix) = (self.pick(&["e", "e.value", "e::text"]), self.pick(&["", "_text"]));
+        sql!("(SELECT jsonb_agg({}) FROM jsonb_array_elements{}({}doc) e)", element, suffix, row)
+    }
+}

@@ -1,0 +1,241 @@
+//! Generates a program from a seed.
+//!
+//! Each program draws a subset of the features, so that those few meet often (swarm testing). All its relations have the same columns,
+//! so any statement can name a table, a partition, a view or a later namesake. Values come from small ranges, so that statements collide.
+//! The model does not follow errors and rollbacks: a statement may name an object that is gone, and must then fail on both servers.
+
+/// A tree from a template with `{}` for each argument. An argument is a tree or anything that can be displayed.
+macro_rules! sql {
+    ($template:expr $(, $part:expr)* $(,)?) => {
+        Tree::form($crate::diff::tree::Sort::Part, $template, [$(Tree::from($part)),*])
+    };
+}
+
+/// Evaluates one arm, drawn by weight among those whose condition holds.
+macro_rules! choose {
+    ($generator:expr; $($weight:literal $(if $condition:expr)? => $arm:expr),+ $(,)?) => {{
+        let index = $generator.weighted(&[$(($weight, [$($condition)?].iter().all(|holds: &bool| *holds))),+]);
+        let mut arms = 0..;
+        $(if arms.next() == Some(index) { $arm } else)+ { unreachable!("an arm is drawn") }
+    }};
+}
+
+mod ddl;
+mod dml;
+mod expression;
+mod query;
+mod routine;
+mod schema;
+mod workload;
+
+use std::cell::{Cell, RefCell};
+
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::{
+    fact::{Command, Fact, TableId},
+    step::Step,
+};
+use crate::diff::tree::Tree;
+
+/// The most tables of a program, without partitions, children and namesakes.
+pub const TABLES_MAX: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Feature {
+    Columnar,
+    Concurrency,
+    Copy,
+    Cursors,
+    Ddl,
+    Domains,
+    ForeignKeys,
+    Indexes,
+    Inheritance,
+    Json,
+    LargeTable,
+    Locking,
+    Merge,
+    Namesakes,
+    Partitions,
+    PreparedStatements,
+    PureFunctions,
+    Roles,
+    Routines,
+    Savepoints,
+    Sequences,
+    TimeZones,
+    Triggers,
+    Upserts,
+    Views,
+    VolatileFunctions,
+    WritingWith,
+}
+
+/// The percentage of programs that have each feature.
+const FEATURES: [(Feature, u32); 27] = [
+    (Feature::Columnar, 20),
+    (Feature::Concurrency, 45),
+    (Feature::Copy, 30),
+    (Feature::Cursors, 20),
+    (Feature::Ddl, 30),
+    (Feature::Domains, 20),
+    (Feature::ForeignKeys, 50),
+    (Feature::Indexes, 50),
+    (Feature::Inheritance, 18),
+    (Feature::Json, 10),
+    (Feature::LargeTable, 2),
+    (Feature::Locking, 35),
+    (Feature::Merge, 25),
+    (Feature::Namesakes, 25),
+    (Feature::Partitions, 20),
+    (Feature::PreparedStatements, 35),
+    (Feature::PureFunctions, 30),
+    (Feature::Roles, 20),
+    (Feature::Routines, 25),
+    (Feature::Savepoints, 35),
+    (Feature::Sequences, 12),
+    (Feature::TimeZones, 18),
+    (Feature::Triggers, 40),
+    (Feature::Upserts, 45),
+    (Feature::Views, 30),
+    (Feature::VolatileFunctions, 18),
+    (Feature::WritingWith, 20),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RelationKind {
+    Table,
+    PartitionedTable,
+    Partition,
+    InheritanceChild,
+    View,
+}
+
+#[derive(Clone, Debug)]
+struct Relation {
+    name: String,
+    table: TableId,
+    kind: RelationKind,
+    /// The columns that have a unique constraint which is not deferrable.
+    keys: Vec<&'static str>,
+}
+
+struct Generator {
+    random: RefCell<ChaCha8Rng>,
+    features: Vec<Feature>,
+    relations: Vec<Relation>,
+    /// For each partition: its parent, its name and its bound.
+    partition_bounds: Vec<(String, String, &'static str)>,
+    /// Names of the functions `(int) RETURNS int` that run generated statements.
+    routines: Vec<String>,
+    /// Whether the statement under construction may use `$1`, an integer.
+    has_parameter: Cell<bool>,
+    /// The table that most statements of the current episode use.
+    focus: TableId,
+    serial: Cell<u32>,
+    steps: Vec<Step>,
+}
+
+/// The program of a seed.
+pub fn generate(seed: u64) -> Vec<Step> {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
+    let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
+    if features.contains(&Feature::LargeTable) {
+        // A call for each row of a large table takes longer than many programs.
+        features
+            .retain(|feature| !matches!(feature, Feature::Triggers | Feature::VolatileFunctions | Feature::Routines));
+    }
+    let mut generator = Generator {
+        random: RefCell::new(random),
+        features,
+        relations: Vec::new(),
+        partition_bounds: Vec::new(),
+        routines: Vec::new(),
+        has_parameter: Cell::new(false),
+        focus: 0,
+        serial: Cell::new(5),
+        steps: Vec::new(),
+    };
+    generator.schema();
+    generator.workload();
+    generator.steps
+}
+
+impl Generator {
+    fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    fn chance(&self, percent: u32) -> bool {
+        self.random.borrow_mut().random_ratio(percent, 100)
+    }
+
+    fn between(&self, low: u32, high: u32) -> u32 {
+        self.random.borrow_mut().random_range(low..=high)
+    }
+
+    fn pick<T: Clone>(&self, items: &[T]) -> T {
+        items[self.between(1, items.len() as u32) as usize - 1].clone()
+    }
+
+    fn weighted(&self, arms: &[(usize, bool)]) -> usize {
+        let possible = arms.iter().enumerate().filter(|(_, (_, holds))| *holds);
+        self.pick(&Vec::from_iter(possible.flat_map(|(at, (weight, _))| std::iter::repeat_n(at, *weight))))
+    }
+
+    /// A clause that is there in `percent` of all cases, and that shrinking may remove.
+    fn maybe<T: Into<Tree>>(&self, percent: u32, clause: impl FnOnce() -> T) -> Tree {
+        if self.chance(percent) { clause().into().or("") } else { "".into() }
+    }
+
+    /// `percent` in programs with the feature, and 0 in others.
+    fn share(&self, feature: Feature, percent: u32) -> u32 {
+        if self.has(feature) { percent } else { 0 }
+    }
+
+    /// Between one and `most` items, of which shrinking keeps one at least.
+    fn several(&self, separator: &'static str, most: u32, item: impl Fn() -> Tree) -> Tree {
+        Tree::list(separator, 1, (0..self.between(1, most)).map(|_| item()))
+    }
+
+    /// A number that no earlier call has returned, and that no initial row has as its key.
+    fn fresh(&self) -> u32 {
+        self.serial.replace(self.serial.get() + 1) + 1
+    }
+
+    fn with_parameter(&self, statement: impl FnOnce() -> Tree) -> Tree {
+        self.has_parameter.set(true);
+        let tree = statement();
+        self.has_parameter.set(false);
+        tree
+    }
+
+    /// Draws a relation, preferring the episode's table. `filter` must accept tables and partitioned tables.
+    fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
+        let weight = |relation: &Relation| {
+            let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };
+            (if relation.table == self.focus { 4 * weight } else { weight }, filter(relation.kind))
+        };
+        self.relations[self.weighted(&Vec::from_iter(self.relations.iter().map(weight)))].clone()
+    }
+
+    fn relation(&self) -> Relation {
+        self.relation_where(|_| true)
+    }
+
+    fn stored_relation(&self) -> Relation {
+        self.relation_where(|kind| kind != RelationKind::View)
+    }
+
+    fn table(&self) -> Relation {
+        self.relation_where(|kind| matches!(kind, RelationKind::Table | RelationKind::PartitionedTable))
+    }
+
+    /// Adds a statement of the first session.
+    fn emit(&mut self, statement: impl Into<Tree>) {
+        self.steps.push(Step::simple('a', statement));
+    }
+}

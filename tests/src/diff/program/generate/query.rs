@@ -1,0 +1,112 @@
+//! Queries. The main relation has the alias `x`.
+
+use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
+
+impl Generator {
+    /// A relation's name, perhaps with its schema.
+    pub(super) fn name(&self, relation: &Relation) -> Tree {
+        let schema = self.maybe(self.share(Feature::Namesakes, 8), || "public.");
+        sql!("{}{}", schema, &relation.name).with(Fact::Uses(relation.name.clone()))
+    }
+
+    /// A relation's name, perhaps with ONLY.
+    pub(super) fn scan(&self, relation: &Relation) -> Tree {
+        let percent = if relation.kind == RelationKind::Table { self.share(Feature::Inheritance, 30) } else { 0 };
+        sql!("{}{}", self.maybe(percent, || "ONLY "), self.name(relation))
+    }
+
+    pub(super) fn source(&self, relation: &Relation) -> Tree {
+        self.scan(relation).with(Fact::Reads(relation.table))
+    }
+
+    /// Whether no two rows of the relation can have the same `id`.
+    pub(super) fn is_keyed(&self, relation: &Relation) -> bool {
+        relation.keys.contains(&"id") && !self.has(Feature::Inheritance)
+    }
+
+    pub(super) fn filter(&self) -> Tree {
+        self.maybe(85, || sql!(" WHERE {}", self.condition("x.")))
+    }
+
+    /// An ORDER BY without ties between different rows.
+    pub(super) fn total_order(&self, relation: &Relation) -> Tree {
+        let rest =
+            if self.is_keyed(relation) { String::new() } else { format!(", x.{}", self.columns()[1..].join(", x.")) };
+        sql!(" ORDER BY {}x.id{}{}", self.maybe(20, || "x.n, "), self.maybe(20, || " DESC"), rest)
+    }
+
+    pub(super) fn limit(&self, relation: &Relation) -> Tree {
+        sql!("{} LIMIT {}", self.total_order(relation), self.between(1, 2)).with(Fact::StopsEarly)
+    }
+
+    pub(super) fn locking_clause(&self, relation: &Relation) -> Tree {
+        let policy = choose!(self;
+            5 => sql!(""),
+            1 => sql!(" NOWAIT").or(""),
+            3 => sql!(" SKIP LOCKED").with(Fact::SkipsLocked(relation.table)).or(""),
+        );
+        let mode = self.pick(&["UPDATE", "UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"]);
+        sql!(" FOR {} OF x{}", mode, policy).with(Fact::Locks(relation.table))
+    }
+
+    /// A select list or RETURNING list.
+    pub(super) fn outputs(&self) -> Tree {
+        self.several(", ", 2, || {
+            choose!(self;
+                6 => "x.*".into(),
+                4 => "x.id, x.n".into(),
+                2 => sql!("{} AS i", self.integer("x.")),
+                1 => sql!("{} AS t", self.text("x.")),
+                1 => sql!("{} AS q", self.scalar_subquery("x.")),
+                3 if self.has(Feature::TimeZones) => "x.at::text AS local".into(),
+                3 if self.has(Feature::Json) => self.json_subquery("x."),
+                1 if self.has(Feature::Domains) && self.has(Feature::PureFunctions) => "(make_pair(x.n)).b".into(),
+                4 if self.has(Feature::VolatileFunctions) => sql!("{} AS v", self.volatile_call("x.id".into())),
+            )
+        })
+    }
+
+    /// A query of one relation, with a locking clause in `locking` percent of all cases.
+    pub(super) fn select(&self, outputs: Tree, locking: u32) -> Tree {
+        let relation = self.relation();
+        let (limit, lock) =
+            (self.maybe(30, || self.limit(&relation)), self.maybe(locking, || self.locking_clause(&relation)));
+        sql!("SELECT {} FROM {} x{}{}{}", outputs, self.source(&relation), self.filter(), limit, lock)
+    }
+
+    pub(super) fn query(&self) -> Tree {
+        let relation = self.relation();
+        let (source, locking) = (self.source(&relation), self.share(Feature::Locking, 65));
+        choose!(self;
+            14 => self.select(self.outputs(), locking),
+            3 => sql!(
+                "SELECT x.id, x.n, j.id, j.s FROM {} x {}JOIN {} j ON j.id = x.{}{}{}",
+                source, self.maybe(40, || "LEFT "), self.source(&self.relation()), self.pick(&["id", "ref", "u"]),
+                self.filter(), self.maybe(locking, || self.locking_clause(&relation)),
+            ),
+            3 => sql!(
+                "SELECT x.n AS a, x.{} AS b, count(*), sum(x.id) FROM {} x{} GROUP BY {}",
+                self.pick(&["n", "ref", "s"]), source, self.filter(), self.pick(&["a, b", "1, 2", "a, ROLLUP (b)", "CUBE (a, b)"]),
+            ),
+            1 => sql!("SELECT x.id, {} OVER (PARTITION BY x.ref ORDER BY x.id) FROM {} x", self.pick(&["rank()", "sum(x.n)"]), source),
+            1 => sql!(
+                "({}) {} ({})",
+                self.select("x.id".into(), 0), self.pick(&["UNION", "EXCEPT", "INTERSECT ALL"]), self.select("x.ref".into(), 0),
+            ),
+            1 => self.invariant_query(source),
+            2 if self.has(Feature::VolatileFunctions) => sql!(
+                "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").with(Fact::SideEffect).or("1"),
+            ).with(Fact::StopsEarly),
+        )
+    }
+
+    /// A query over distinct values that are left open. Its answer is certain nevertheless.
+    fn invariant_query(&self, source: Tree) -> Tree {
+        let values = choose!(self;
+            1 => sql!("SELECT DISTINCT x.id AS v FROM {} x LIMIT 2", source),
+            1 => sql!("SELECT (random() * 3)::int AS v FROM {} x GROUP BY 1", source),
+            1 => sql!("SELECT (SELECT gen_random_uuid()::text WHERE x.id = x.id) AS v FROM {} x WHERE x.id < 9", source),
+        );
+        sql!("WITH m AS MATERIALIZED ({}) SELECT count(*) = (SELECT count(*) FROM m) FROM m JOIN m o USING (v)", values)
+    }
+}

@@ -1,0 +1,192 @@
+//! Functions and triggers. They record their calls in the table `log`.
+
+use super::{Command, Fact, Feature, Generator, Relation, RelationKind, Tree};
+
+impl Generator {
+    /// The rest of CREATE FUNCTION for a function that returns one expression, in one of the languages.
+    pub(super) fn function_body(&self, result: impl Into<Tree>) -> Tree {
+        let forms = ["LANGUAGE sql AS $$SELECT {}$$", "RETURN {}", "LANGUAGE plpgsql AS $$BEGIN RETURN {}; END$$"];
+        let result: Tree = result.into();
+        sql!(self.pick(&forms), result)
+    }
+
+    /// Immutable functions and types. Calls do not match the parameter types exactly, so a later overload would match better.
+    pub(super) fn pure_functions(&mut self) {
+        let has_functions = self.has(Feature::PureFunctions);
+        if has_functions {
+            self.emit(sql!(
+                "CREATE FUNCTION weight(bigint) RETURNS int IMMUTABLE {}",
+                self.function_body("$1::int + 1")
+            ));
+            self.emit(sql!("CREATE FUNCTION norm(text) RETURNS text IMMUTABLE {}", self.function_body("lower($1)")));
+        }
+        if self.has(Feature::Domains) {
+            let value =
+                if has_functions && self.chance(40) { sql!("weight(VALUE)").or("VALUE") } else { sql!("VALUE") };
+            self.emit(sql!(
+                "CREATE DOMAIN amount AS int{} CHECK ({} BETWEEN 0 AND 50)",
+                self.maybe(30, || " DEFAULT 3"),
+                value
+            ));
+            self.emit(sql!("CREATE TYPE pair AS (a {}, b numeric(6, 2))", sql!("amount").or("int")));
+            if has_functions {
+                let result = self.pick(&["1, $1 / 7.0", "ROW(1, $1 / 7.0)::pair"]);
+                self.emit(sql!("CREATE FUNCTION make_pair(int) RETURNS pair LANGUAGE sql AS $$SELECT {}$$", result));
+            }
+        }
+    }
+
+    pub(super) fn volatile_functions(&mut self) {
+        let forms = ["LANGUAGE sql AS $${}; SELECT $1$$", "LANGUAGE plpgsql AS $$BEGIN {}; RETURN $1; END$$"];
+        let body = sql!(self.pick(&forms), "INSERT INTO log VALUES ('note', $1)");
+        self.emit(sql!("CREATE FUNCTION public.note(int) RETURNS int {}", body));
+        self.emit("CREATE TABLE public.counter AS SELECT 0 AS n");
+        self.emit("CREATE FUNCTION public.next_number() RETURNS int LANGUAGE sql AS 'UPDATE counter SET n = n + 1 RETURNING n'");
+        let body = self.function_body(self.observation(&self.table()));
+        let function =
+            sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", self.pick(&["STABLE", "VOLATILE"]), body);
+        self.emit(function.with(Fact::Defines("peek".into())));
+        if self.chance(20) {
+            let table = self.table();
+            let default = sql!("ALTER TABLE {} ALTER n SET DEFAULT note(2)", &table.name).with(Fact::SideEffect);
+            self.emit(default.with(Fact::AttachesTo(table.table)));
+        }
+    }
+
+    fn observation(&self, relation: &Relation) -> Tree {
+        let aggregate = self.pick(&["count(*)::int", "max(n) + 1"]);
+        sql!("(SELECT {} FROM {})", aggregate, &relation.name).with(Fact::Observes(relation.table)).or("1")
+    }
+
+    pub(super) fn create_trigger(&mut self) {
+        let (target, name) = (self.relation(), format!("trigger{}", self.fresh()));
+        let is_row = self.chance(78);
+        let is_instead = is_row && target.kind == RelationKind::View;
+        let timing = if is_instead { "INSTEAD OF" } else { self.pick(&["BEFORE", "AFTER"]) };
+        let mut events = Vec::from_iter(["INSERT", "UPDATE", "DELETE"].into_iter().filter(|_| self.chance(65)));
+        if events.is_empty() {
+            events.push(if is_instead { "UPDATE" } else { "UPDATE OF n, ref" });
+        }
+        let is_stable = is_row && timing == "BEFORE" && self.chance(6);
+        let has_transition = !is_row && timing == "AFTER" && target.kind != RelationKind::View && self.chance(60);
+        let mut referencing = String::new();
+        let body = if has_transition {
+            let (event, age) = self.pick(&[("INSERT", "NEW"), ("UPDATE", "NEW"), ("UPDATE", "OLD"), ("DELETE", "OLD")]);
+            (events, referencing) = (vec![event], format!(" REFERENCING {age} TABLE AS changes"));
+            sql!("INSERT INTO log SELECT TG_NAME, concat(count(*), ' ', sum(n)) FROM changes;")
+        } else if is_stable {
+            sql!("IF TG_OP = 'INSERT' THEN NEW.n := {}; END IF;", self.observation(&target))
+        } else {
+            Tree::list(
+                " ",
+                0,
+                (0..self.between(1, 2)).map(|_| self.trigger_action(&target, is_row, timing == "BEFORE")),
+            )
+        };
+        let options =
+            if is_stable { sql!(" STABLE").with(Fact::StableTrigger).or("") } else { self.function_options() };
+        let body = sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body);
+        let function =
+            sql!("CREATE FUNCTION public.{}() RETURNS trigger{} LANGUAGE plpgsql AS $${}$$", &name, options, body);
+        self.emit(function.with(Fact::Defines(name.clone())));
+
+        let row = [("DELETE", "NEW."), ("INSERT", "OLD.")].into_iter().find(|(event, _)| !events.contains(event));
+        let level = match row {
+            _ if !is_row => sql!("STATEMENT").with(Fact::StatementTrigger),
+            Some((_, row)) if !is_instead => sql!("ROW{}", self.maybe(30, || sql!(" WHEN ({})", self.predicate(row)))),
+            _ => sql!("ROW"),
+        };
+        let is_deferred = is_row && timing == "AFTER" && self.chance(15);
+        let (constraint, clause) =
+            if is_deferred { ("CONSTRAINT ", " INITIALLY DEFERRED") } else { ("", &referencing[..]) };
+        let events = Tree::list(" OR ", 1, events.into_iter().map(Tree::from));
+        let head = sql!("CREATE {}TRIGGER {} {} {} ON {}{}", constraint, &name, timing, events, &target.name, clause);
+        let trigger = sql!("{} FOR EACH {} EXECUTE FUNCTION {}()", head, level, &name);
+        self.emit(trigger.with(Fact::AttachesTo(target.table)).with(Fact::Uses(name)));
+    }
+
+    /// No action skips or redirects the work of a foreign key, since that leaves orphans in PostgreSQL too.
+    fn trigger_action(&self, target: &Relation, is_row: bool, is_before: bool) -> Tree {
+        let log =
+            |detail: Tree| sql!("INSERT INTO log VALUES (concat_ws(' ', TG_NAME, TG_OP, TG_TABLE_NAME), {});", detail);
+        choose!(self;
+            2 => log(sql!("NULL")),
+            8 if is_row => log(sql!("concat(OLD, ' ', NEW)")),
+            2 if !(is_row && is_before) => log(self.observation(target)),
+            1 => log(sql!(self.pick(&["current_user", "pg_trigger_depth()"])).with(Fact::RecordsCaller).or("NULL")),
+            1 if is_row => sql!(
+                "DECLARE r record; BEGIN SELECT TG_OP AS op, NEW.s AS s INTO r; INSERT INTO log {}; END;",
+                self.pick(&["VALUES (r.*)", "SELECT r.*"]),
+            ),
+            1 if is_row => sql!("IF NEW.n > 3 AND {} THEN RAISE 'rejected'; END IF;", self.predicate("NEW.").or("true")),
+            4 if is_row && is_before => sql!("IF TG_OP <> 'DELETE' THEN NEW.n := {}; END IF;", self.integer("NEW.")),
+            2 if is_row && is_before => sql!("IF TG_OP = 'INSERT' THEN NEW.n := {}; END IF;", self.observation(target)),
+            2 if is_row && is_before => sql!(
+                "IF {}{} THEN RETURN NULL; END IF;",
+                if self.has(Feature::ForeignKeys) { "TG_OP = 'INSERT' AND " } else { "" }, self.predicate("NEW.").or("true"),
+            ),
+            // Only earlier tables are written, so triggers do not fire each other for ever.
+            4 if is_row && target.table > 0 =>
+                sql!("UPDATE t{} SET n = n + 1 WHERE id = coalesce(NEW.ref, OLD.ref);", target.table - 1)
+                    .with(Fact::Writes(target.table - 1, Command::Update)),
+        )
+    }
+
+    fn function_options(&self) -> Tree {
+        let definer = self.maybe(self.share(Feature::Roles, 35), || " SECURITY DEFINER");
+        sql!("{}{}", definer, self.maybe(self.share(Feature::Namesakes, 20), || " SET search_path = public"))
+    }
+
+    pub(super) fn create_routine(&mut self) {
+        let name = format!("routine{}", self.fresh());
+        let statements = || sql!("{}; SELECT {}", self.several("; ", 2, || self.write()), self.total());
+        let body = self.with_parameter(|| {
+            choose!(self;
+                1 => sql!("LANGUAGE sql AS $${}$$", statements()),
+                1 => sql!("BEGIN ATOMIC {}; END", statements()),
+                3 => sql!("LANGUAGE plpgsql AS $${}$$", self.block("RETURN result; ")),
+            )
+        });
+        let function = sql!("CREATE FUNCTION public.{}(int) RETURNS int{} {}", &name, self.function_options(), body);
+        self.emit(function.with(Fact::Defines(name.clone())));
+        self.routines.push(name);
+    }
+
+    fn total(&self) -> Tree {
+        sql!("(SELECT sum(n)::int FROM {})", self.source(&self.relation())).or("1")
+    }
+
+    /// A PL/pgSQL block that ends with `last`.
+    pub(super) fn block(&self, last: &str) -> Tree {
+        sql!("DECLARE result int; r record; BEGIN {} {}END", self.several(" ", 3, || self.block_statement()), last)
+    }
+
+    fn block_statement(&self) -> Tree {
+        let (relation, locking) = (self.relation(), self.share(Feature::Locking, 60));
+        let ordered = || sql!("FROM {} x{}{}", self.source(&relation), self.filter(), self.total_order(&relation));
+        choose!(self;
+            5 => sql!("{}; GET DIAGNOSTICS result = ROW_COUNT;", self.write()),
+            1 => sql!("result := {};", self.total()),
+            2 => sql!("EXECUTE $q${}$q$ USING {};", self.write(), self.key()),
+            2 => sql!(
+                "SELECT x.id INTO result {} LIMIT 1{};", ordered(), self.maybe(locking, || self.locking_clause(&relation)),
+            ),
+            1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
+            // The handler takes every error that a row can cause, because any of them may come first.
+            3 => sql!(
+                "BEGIN {}; {}EXCEPTION WHEN integrity_constraint_violation OR raise_exception OR cardinality_violation \
+                 OR with_check_option_violation OR insufficient_privilege THEN result := -1; END;",
+                self.several("; ", 2, || self.write()), self.maybe(40, || "RAISE 'undo'; "),
+            ),
+        )
+    }
+
+    pub(super) fn routine_call(&self) -> Tree {
+        let name = self.pick(&self.routines);
+        let call = choose!(self;
+            4 => sql!("SELECT {}({})", &name, self.key()),
+            1 => sql!("SELECT i, {}(i) FROM generate_series(1, 2) i", &name),
+        );
+        call.with(Fact::Uses(name))
+    }
+}

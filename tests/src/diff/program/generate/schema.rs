@@ -1,0 +1,237 @@
+//! The first part of a program: types, tables with their rows, indexes, views and policies.
+
+use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableId, Tree};
+
+/// Rows of a large table. With their padding they pass the 1 MiB and the 1,000 rows from which FlareDB plans otherwise.
+const LARGE_ROWS: u32 = 1_100;
+
+impl Generator {
+    pub(super) fn schema(&mut self) {
+        if self.has(Feature::Namesakes) {
+            self.emit("CREATE SCHEMA app");
+        }
+        if self.has(Feature::TimeZones) {
+            self.emit(self.set_time_zone(""));
+        }
+        if self.has(Feature::Sequences) {
+            self.emit("CREATE SEQUENCE seq");
+        }
+        self.pure_functions();
+        if self.has(Feature::Namesakes) && self.chance(70) {
+            self.emit("SET search_path = app, public");
+        }
+        if self.has(Feature::Triggers) || self.has(Feature::VolatileFunctions) || self.has(Feature::Routines) {
+            self.emit("CREATE TABLE public.log (source text, detail text)");
+        }
+        let tables = if self.has(Feature::ForeignKeys) { self.pick(&[2, 2, TABLES_MAX]) } else { self.pick(&[1, 2]) };
+        (0..tables).for_each(|table| self.create_table(table));
+        if self.has(Feature::VolatileFunctions) {
+            self.volatile_functions();
+        }
+        let makers: [(Feature, fn(&mut Generator)); 5] = [
+            (Feature::Indexes, |generator| generator.emit(generator.create_index())),
+            (Feature::Views, Generator::create_view),
+            (Feature::Triggers, Generator::create_trigger),
+            (Feature::Routines, Generator::create_routine),
+            (Feature::Roles, Generator::secure_table),
+        ];
+        for (feature, make) in makers {
+            for _ in 0..self.share(feature, self.pick(&[1, 2, 2, 3])) {
+                self.focus = self.pick(&self.relations).table;
+                make(self);
+            }
+        }
+        if self.has(Feature::Roles) {
+            self.emit("GRANT ALL ON ALL TABLES IN SCHEMA public TO alice, bob");
+            self.emit(sql!(
+                "GRANT ALL ON SCHEMA public{} TO alice, bob",
+                self.maybe(self.share(Feature::Namesakes, 100), || ", app")
+            ));
+        }
+    }
+
+    pub(super) fn column_type(&self, column: &str) -> &'static str {
+        match column {
+            "s" => "text",
+            "at" => "timestamptz",
+            "doc" => "jsonb",
+            "pair" => "pair",
+            _ => "int",
+        }
+    }
+
+    fn column_definition(&self, column: &str) -> Tree {
+        let is_domain = column == "n" && self.chance(self.share(Feature::Domains, 70));
+        let type_name = if is_domain { sql!("amount").or("int") } else { self.column_type(column).into() };
+        let default = self
+            .maybe(if ["id", "u"].contains(&column) { 0 } else { 40 }, || sql!(" DEFAULT {}", self.constant(column)));
+        sql!("{} {}{}{}", column, type_name, default, self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL"))
+    }
+
+    /// A check that the initial rows pass. It holds for the superuser whenever it held for the writer, as the integrity check needs.
+    pub(super) fn check(&self) -> Tree {
+        let condition = choose!(self;
+            3 => sql!("n BETWEEN 0 AND {}", self.between(5, 12)),
+            2 => sql!("{} < {}", self.integer(""), self.between(9, 40)),
+            1 => sql!("lower({}) <> 'bad'", self.text("")),
+            4 if self.has(Feature::PureFunctions) => sql!("weight(n) BETWEEN 0 AND {}", self.between(6, 12)),
+            5 if self.has(Feature::TimeZones) => sql!("at >= '2024-01-01'"),
+            3 if self.has(Feature::Roles) => sql!("current_user = 'postgres' OR {}", self.predicate("")),
+        );
+        sql!("CHECK ({})", condition)
+    }
+
+    fn deferral(&self) -> &'static str {
+        self.pick(&[" DEFERRABLE", " DEFERRABLE INITIALLY DEFERRED"])
+    }
+
+    /// A foreign key to an earlier table or to the table itself, if one of them has a key.
+    pub(super) fn foreign_key(&self, child: TableId) -> Option<Tree> {
+        let last = if self.chance(15) { child } else { child.checked_sub(1)? };
+        let is_parent =
+            |relation: &&Relation| relation.table <= last && relation.name == format!("t{}", relation.table);
+        let parents = Vec::from_iter(self.relations.iter().filter(is_parent).filter(|parent| !parent.keys.is_empty()));
+        let nearest = *parents.last()?;
+        let parent = if self.chance(70) { nearest } else { self.pick(&parents) };
+        let actions = ["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT"];
+        let action = |event| self.maybe(75, || format!(" ON {event} {}", self.pick(&actions)));
+        let key = if self.chance(70) { parent.keys[0] } else { self.pick(&parent.keys) };
+        let clauses = sql!("{}{}{}", action("DELETE"), action("UPDATE"), self.maybe(15, || self.deferral()));
+        Some(
+            sql!("FOREIGN KEY (ref) REFERENCES {} ({}){}", &parent.name, key, clauses)
+                .with(Fact::ForeignKey(child, parent.table)),
+        )
+    }
+
+    fn create_table(&mut self, table: TableId) {
+        let is_partitioned = self.chance(self.share(Feature::Partitions, 65));
+        let kind = if is_partitioned { RelationKind::PartitionedTable } else { RelationKind::Table };
+        let mut relation = Relation { name: format!("t{table}"), table, kind, keys: Vec::new() };
+        let mut elements = Vec::from_iter(self.columns().into_iter().map(|column| self.column_definition(column)));
+        if self.chance(12) {
+            elements.push(sql!("g int GENERATED ALWAYS AS ({}) STORED", self.integer("")));
+        }
+        let is_large = self.has(Feature::LargeTable) && table == 0;
+        elements.extend(is_large.then(|| sql!("pad text")));
+        for (column, constraint, percent) in
+            [("id", "PRIMARY KEY", 88), ("u", "UNIQUE", if is_partitioned { 0 } else { 45 })]
+        {
+            if self.chance(percent) {
+                let deferral = if self.chance(5) { self.deferral() } else { "" };
+                relation.keys.extend(deferral.is_empty().then_some(column));
+                elements.push(sql!("{} ({}){}", constraint, column, deferral));
+            }
+        }
+        self.relations.push(relation.clone());
+        elements.extend(self.chance(45).then(|| sql!("CONSTRAINT valid {}", self.check())));
+        if self.has(Feature::ForeignKeys) {
+            elements.extend(self.foreign_key(table).map(|key| sql!("CONSTRAINT {}_ref {}", &relation.name, key)));
+        }
+        let definition = sql!("CREATE TABLE public.{} ({})", &relation.name, Tree::list(", ", 1, elements));
+        match is_partitioned {
+            true => self.partition(&relation, definition),
+            false => self.emit(definition),
+        }
+        self.emit(self.initial_rows(&relation.name));
+        if is_large {
+            let rows =
+                sql!("SELECT i, i, i % 5, 'a', repeat('x', 1000) FROM generate_series(1001, {}) i", 1000 + LARGE_ROWS);
+            self.emit(sql!("INSERT INTO t0 (id, u, n, s, pad) {}", rows));
+            self.emit("ANALYZE t0");
+        }
+        if !is_partitioned && self.chance(self.share(Feature::Inheritance, 75)) {
+            let name = format!("{}_child", relation.name);
+            self.emit(sql!(
+                "CREATE TABLE public.{} ({}) INHERITS ({})",
+                &name,
+                self.maybe(40, || "extra int DEFAULT 7"),
+                &relation.name
+            ));
+            self.emit(self.initial_rows(&name));
+            self.relations.push(Relation { name, table, kind: RelationKind::InheritanceChild, keys: Vec::new() });
+        }
+    }
+
+    fn partition(&mut self, parent: &Relation, definition: Tree) {
+        let (key, bounds) = choose!(self;
+            3 => ("RANGE (id)", ["FOR VALUES FROM (MINVALUE) TO (3)", "FOR VALUES FROM (3) TO (5000)"]),
+            2 => ("LIST (id)", ["FOR VALUES IN (1, 2, 11)", "DEFAULT"]),
+            1 => ("HASH (id)", ["FOR VALUES WITH (MODULUS 2, REMAINDER 0)", "FOR VALUES WITH (MODULUS 2, REMAINDER 1)"]),
+            9 if parent.keys.is_empty() => ("LIST (n)", ["FOR VALUES IN (0, 1, NULL)", "DEFAULT"]),
+            30 if parent.keys.is_empty() && self.has(Feature::TimeZones) =>
+                ("RANGE (at)", ["FOR VALUES FROM ('2024-01-01') TO ('2024-01-02')", "DEFAULT"]),
+        );
+        self.emit(sql!("{} PARTITION BY {}", definition, key));
+        for (at, bound) in bounds.into_iter().enumerate() {
+            let name = format!("{}_p{at}", parent.name);
+            self.emit(sql!("CREATE TABLE public.{} PARTITION OF {} {}", &name, &parent.name, bound));
+            self.partition_bounds.push((parent.name.clone(), name.clone(), bound));
+            self.relations.push(Relation { name, kind: RelationKind::Partition, ..parent.clone() });
+        }
+    }
+
+    pub(super) fn initial_rows(&self, name: &str) -> Tree {
+        let columns = self.columns();
+        let row = |id: u32| {
+            let value =
+                |column: &&str| if ["id", "u"].contains(column) { id.to_string() } else { self.literal(column, true) };
+            sql!("({})", Vec::from_iter(columns.iter().map(value)).join(", "))
+        };
+        let mut rows = Vec::from_iter((1..=self.between(3, 5)).map(row));
+        if self.chance(10) {
+            rows.reverse();
+        }
+        sql!("INSERT INTO {} ({}) VALUES {}", name, columns.join(", "), Tree::list(", ", 1, rows))
+    }
+
+    pub(super) fn create_index(&self) -> Tree {
+        let key = || {
+            choose!(self;
+                4 => sql!("{}{}", self.pick(&["n", "ref", "s", "u"]), self.maybe(20, || " DESC")),
+                2 => sql!("({})", self.integer("")),
+                1 => sql!("({})", self.text("")),
+            )
+        };
+        let (unique, keys) = choose!(self;
+            6 => (self.maybe(30, || "UNIQUE "), sql!("({})", self.several(", ", 2, key))),
+            2 if self.has(Feature::Json) => (sql!(""), sql!("USING gin (doc)")),
+        );
+        let predicate = self.maybe(40, || sql!(" WHERE {}", self.predicate("")));
+        sql!("CREATE {}INDEX ON {} {}{}", unique, self.stored_relation().name, keys, predicate)
+    }
+
+    fn create_view(&mut self) {
+        let (base, name) = (self.relation(), format!("v{}", self.fresh()));
+        let options = self.maybe(25, || sql!(" WITH ({})", self.pick(&["security_barrier", "security_invoker"])));
+        let condition = if self.chance(65) { self.predicate("x.").or("true") } else { self.condition("x.") };
+        let check = self.maybe(25, || sql!(" WITH {} CHECK OPTION", self.pick(&["LOCAL", "CASCADED"])));
+        let query = sql!("SELECT x.* FROM {} x WHERE {}", self.scan(&base), condition);
+        self.emit(
+            sql!("CREATE VIEW public.{}{} AS {}{}", &name, options, query, check).with(Fact::Defines(name.clone())),
+        );
+        self.relations.push(Relation { name, kind: RelationKind::View, ..base });
+    }
+
+    fn secure_table(&mut self) {
+        let table = self.table();
+        self.emit(sql!("ALTER TABLE {} ENABLE ROW LEVEL SECURITY", &table.name));
+        self.emit(self.create_policy(&table));
+    }
+
+    pub(super) fn create_policy(&self, table: &Relation) -> Tree {
+        // A policy reads only an earlier table, because a cycle of policies is an error.
+        let condition = || {
+            choose!(self;
+            3 => self.predicate(""),
+            2 => sql!("current_user = 'alice' OR {}", self.predicate("")),
+            4 if table.table > 0 => sql!("ref IN (SELECT y.id FROM t0 y WHERE {})", self.predicate("y.")).with(Fact::Reads(0)),
+        ).or("true")
+        };
+        let clauses = choose!(self;
+            7 => sql!("USING ({}){}", condition(), self.maybe(50, || sql!(" WITH CHECK ({})", condition()))),
+            2 => sql!("FOR {} USING ({})", self.pick(&["SELECT", "UPDATE", "DELETE"]), condition()),
+            1 => sql!("AS RESTRICTIVE TO bob USING ({})", condition()),
+        );
+        sql!("CREATE POLICY policy{} ON {} {}", self.fresh(), &table.name, clauses).with(Fact::AttachesTo(table.table))
+    }
+}

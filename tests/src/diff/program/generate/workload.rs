@@ -1,0 +1,187 @@
+//! The second part of a program: episodes in which one session works alone, or the transactions of several interleave.
+
+use std::collections::VecDeque;
+
+use super::{Fact, Feature, Generator, Tree};
+use crate::diff::program::step::{Action, Isolation, Step};
+
+/// No further episode begins after so many steps.
+const WORKLOAD_STEPS: usize = 24;
+
+/// What the generator knows of a session.
+#[derive(Default)]
+struct SessionModel {
+    name: char,
+    /// For each prepared statement, a step that runs it.
+    executions: Vec<Step>,
+    cursors: Vec<String>,
+    in_block: bool,
+}
+
+impl Generator {
+    pub(super) fn workload(&mut self) {
+        let count = if self.has(Feature::Concurrency) { self.pick(&[2, 2, 3]) } else { self.pick(&[1, 1, 2]) };
+        let mut sessions = Vec::from_iter(('a'..).take(count).map(|name| SessionModel { name, ..Default::default() }));
+        for session in &mut sessions {
+            if self.has(Feature::Columnar) {
+                self.steps.push(Step::simple(session.name, "SET flaredb.compute_by = 'columns'"));
+            }
+            self.steps.extend(self.setting(false).map(|setting| Step::simple(session.name, setting)));
+            if self.has(Feature::PreparedStatements) {
+                self.steps.extend(self.prepare(session));
+            }
+        }
+        let end = self.steps.len() + WORKLOAD_STEPS;
+        while self.steps.len() < end {
+            self.focus = self.pick(&self.relations).table;
+            sessions.rotate_left(self.between(0, count as u32) as usize);
+            let episode = choose!(self;
+                6 => self.operation(&mut sessions[0], true),
+                2 => self.transaction(&mut sessions[0], true),
+                8 if self.has(Feature::Concurrency) => self.interleaving(&mut sessions),
+            );
+            self.steps.extend(episode);
+        }
+    }
+
+    /// The first session opens a block and runs a statement. Then the steps of all sessions mix.
+    fn interleaving(&self, sessions: &mut [SessionModel]) -> Vec<Step> {
+        let mut first = VecDeque::from(self.transaction(&mut sessions[0], false));
+        let mut steps = Vec::from_iter(first.drain(..2));
+        let last = if self.chance(75) { first.pop_back() } else { None };
+        let mut queues = vec![first];
+        for session in &mut sessions[1..] {
+            let own = if self.chance(45) { self.transaction(session, false) } else { self.operation(session, false) };
+            queues.push(own.into());
+        }
+        while queues.iter().any(|queue| !queue.is_empty()) {
+            let at = self.weighted(&Vec::from_iter(queues.iter().map(|queue| (queue.len(), true))));
+            steps.extend(queues[at].pop_front());
+        }
+        steps.extend(last);
+        steps
+    }
+
+    fn transaction(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
+        let level =
+            choose!(self; 7 => Isolation::ReadCommitted, 2 => Isolation::RepeatableRead, 1 => Isolation::Serializable);
+        let mut steps = vec![Step::control(session.name, Action::Begin(level))];
+        if self.chance(4 + self.share(Feature::Sequences, 10)) {
+            steps.push(Step::simple(session.name, "SET TRANSACTION READ ONLY"));
+        }
+        session.in_block = true;
+        for _ in 0..self.between(1, if is_alone { 4 } else { 3 }) {
+            steps.extend(self.operation(session, is_alone));
+        }
+        steps.extend(
+            std::mem::take(&mut session.cursors).iter().map(|cursor| Step::simple(session.name, self.fetch(cursor))),
+        );
+        session.in_block = false;
+        steps.push(Step::control(session.name, if self.chance(85) { Action::Commit } else { Action::Rollback }));
+        steps
+    }
+
+    /// One statement, or a few that belong together. `is_alone` says that no other session has an open block.
+    fn operation(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
+        let (name, in_block) = (session.name, session.in_block);
+        let all = |trees: Vec<Tree>| Vec::from_iter(trees.into_iter().map(|tree| Step::simple(name, tree)));
+        let one = |tree: Tree| all(vec![tree]);
+        choose!(self;
+            30 => one(self.statement()),
+            7 => one(self.setting(in_block).unwrap_or_else(|| self.statement())),
+            5 if self.has(Feature::Copy) => vec![self.copy(name, &self.stored_relation())],
+            5 if self.has(Feature::Copy) && in_block && is_alone => {
+                let table = self.table();
+                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::SchemaChange);
+                vec![Step::simple(name, truncate), self.copy(name, &table)]
+            },
+            2 if self.has(Feature::Routines) => one(sql!("DO $${}$$", self.block(""))),
+            3 if self.has(Feature::PreparedStatements) && !in_block => self.prepare(session),
+            14 if !session.executions.is_empty() => vec![self.execute(session)],
+            9 if self.has(Feature::Ddl) && is_alone => all(self.schema_change()),
+            2 if self.has(Feature::Ddl) => all(self.schema_change()),
+            12 if self.has(Feature::Namesakes) && is_alone => all(self.namesake()),
+            9 if self.has(Feature::Sequences) => all(Vec::from_iter((0..self.between(1, 2)).map(|_| self.sequence_statement()))),
+            2 if self.has(Feature::Locking) && in_block => one(self.explicit_lock()),
+            1 if self.has(Feature::ForeignKeys) && in_block =>
+                one(sql!("SET CONSTRAINTS ALL {}", self.pick(&["DEFERRED", "IMMEDIATE"]))),
+            14 if self.has(Feature::Savepoints) && in_block => self.subtransaction(session, is_alone),
+            18 if self.has(Feature::Cursors) && in_block && session.cursors.is_empty() => one(self.declare(session)),
+            9 if !session.cursors.is_empty() => one(self.fetch(&self.pick(&session.cursors))),
+        )
+    }
+
+    fn subtransaction(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
+        let (savepoint, cursors) = (format!("s{}", self.fresh()), session.cursors.len());
+        let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint))];
+        for _ in 0..self.between(1, 2) {
+            steps.extend(self.operation(session, is_alone));
+        }
+        session.cursors.truncate(cursors);
+        let end = self.pick(&["ROLLBACK TO", "ROLLBACK TO", "RELEASE"]);
+        steps.push(Step::simple(session.name, sql!("{} {}", end, savepoint)));
+        steps
+    }
+
+    /// Prepares a statement by the protocol or by PREPARE, and runs it for the first time.
+    fn prepare(&self, session: &mut SessionModel) -> Vec<Step> {
+        let (name, tree) = (format!("p{}", self.fresh()), self.with_parameter(|| self.statement()));
+        let steps = match self.chance(50) {
+            true => vec![Step { session: session.name, action: Action::Bind(1), tree }],
+            false => vec![
+                Step::simple(
+                    session.name,
+                    sql!("PREPARE {} (int) AS {}", &name, tree).with(Fact::Defines(name.clone())),
+                ),
+                Step::simple(session.name, sql!("EXECUTE {} ({})", &name, self.key()).with(Fact::Uses(name))),
+            ],
+        };
+        session.executions.extend(steps.last().cloned());
+        steps
+    }
+
+    fn execute(&self, session: &SessionModel) -> Step {
+        let mut step = self.pick(&session.executions);
+        if let Action::Bind(value) = &mut step.action {
+            *value = self.between(1, 5) as i32;
+        }
+        step
+    }
+
+    fn declare(&self, session: &mut SessionModel) -> Tree {
+        let (name, relation) = (format!("cursor{}", self.fresh()), self.relation());
+        session.cursors.push(name.clone());
+        let query = sql!(
+            "SELECT x.id, x.n, x.s FROM {} x{}{}",
+            self.source(&relation),
+            self.filter(),
+            self.total_order(&relation)
+        );
+        sql!("DECLARE {} SCROLL CURSOR{} FOR {}", &name, self.maybe(20, || " WITH HOLD"), query)
+            .with(Fact::Defines(name))
+    }
+
+    fn fetch(&self, cursor: &str) -> Tree {
+        let direction = self.pick(&["NEXT", "NEXT", "2", "ALL", "ALL", "PRIOR", "FIRST", "LAST"]);
+        sql!("FETCH {} FROM {}", direction, cursor).with(Fact::Uses(cursor.to_owned()))
+    }
+
+    /// Sequences do not roll back, so they stay out of statements that may fail after an unspecified number of rows.
+    fn sequence_statement(&self) -> Tree {
+        choose!(self;
+            3 => sql!("SELECT nextval('seq')"),
+            2 => self.select(sql!("nextval('seq')").with(Fact::SideEffect).or("1"), 0),
+            1 => sql!("SELECT currval('seq')"),
+            2 => sql!("SELECT setval('seq', {})", self.fresh()),
+            3 => sql!("SELECT last_value FROM seq"),
+        )
+    }
+
+    fn explicit_lock(&self) -> Tree {
+        let modes = ["ROW EXCLUSIVE", "SHARE", "EXCLUSIVE", "ACCESS EXCLUSIVE"];
+        choose!(self;
+            2 => sql!("LOCK TABLE {} IN {} MODE{}", self.scan(&self.relation()), self.pick(&modes), self.maybe(20, || " NOWAIT")),
+            1 => sql!("SELECT pg_{}advisory_xact_lock{}(1)", self.pick(&["", "try_"]), self.pick(&["", "_shared"])),
+        )
+    }
+}

@@ -1,0 +1,171 @@
+//! Recognises the kinds of `tests/known_failures.txt` in a shrunk program.
+//!
+//! Shrinking has removed every step and fact that the difference does not need. A kind applies if one statement still has all its ingredients.
+
+use super::{
+    compare::{Comparison, Symptom, Verdict},
+    fact::{Command, Fact, TableId},
+    generate::TABLES_MAX,
+    step::{Isolation, Step, block_of},
+};
+
+type Rule = fn(&Statement, TableId) -> bool;
+
+const RULES: [(&str, Rule); 10] = [
+    ("row_written_twice", row_written_twice),
+    ("foreign_key_action_timing", foreign_key_action_timing),
+    ("with_reread_after_wait", with_reread_after_wait),
+    ("locking_query_runs_twice", locking_query_runs_twice),
+    ("skip_locked_hides_rows", skip_locked_hides_rows),
+    ("function_visibility", function_visibility),
+    ("function_call_count", function_call_count),
+    ("cascade_triggers", cascade_triggers),
+    ("moved_row", moved_row),
+    ("restart_after_wait", restart_after_wait),
+];
+
+/// The first of the `listed` kinds that explains a difference. Internal errors and corruption are never known.
+pub fn kind(comparison: &Comparison, listed: &[String]) -> Option<&'static str> {
+    if matches!(comparison.verdict(), Verdict::Different(Symptom::Internal | Symptom::Corruption, _)) {
+        return None;
+    }
+    let steps = &comparison.flaredb.steps;
+    let is_definition =
+        |at: usize| steps[at].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)));
+    let statements: Vec<Statement> =
+        (0..steps.len()).filter(|&at| !is_definition(at)).map(|at| Statement::new(comparison, at)).collect();
+    let applies = |rule: Rule| statements.iter().any(|statement| (0..TABLES_MAX).any(|table| rule(statement, table)));
+    RULES
+        .into_iter()
+        .find(|(name, rule)| listed.iter().any(|kind| kind == name) && applies(*rule))
+        .map(|(name, _)| name)
+}
+
+struct Statement<'a> {
+    steps: &'a [Step],
+    /// Its facts, with those of the functions, views and prepared statements that it uses.
+    facts: Vec<&'a Fact>,
+    /// The facts of the other sessions' steps.
+    concurrent: Vec<&'a Fact>,
+    /// Whether it has waited on both servers at READ COMMITTED.
+    has_waited: bool,
+}
+
+impl<'a> Statement<'a> {
+    fn new(comparison: &'a Comparison, at: usize) -> Statement<'a> {
+        let steps = &comparison.flaredb.steps[..];
+        let is_read_committed = block_of(steps, at).is_none_or(|(_, level)| level == Isolation::ReadCommitted);
+        let others = steps.iter().filter(|step| step.session != steps[at].session);
+        Statement {
+            steps,
+            facts: expand(steps, steps[at].tree.facts()),
+            concurrent: expand(steps, others.flat_map(|step| step.tree.facts()).collect()),
+            has_waited: is_read_committed && comparison.postgres.has_waited(at) && comparison.flaredb.has_waited(at),
+        }
+    }
+
+    fn count(&self, fact: Fact) -> usize {
+        self.facts.iter().filter(|known| ***known == fact).count()
+    }
+
+    fn has(&self, fact: Fact) -> bool {
+        self.count(fact) > 0
+    }
+
+    /// The number of its parts that write `table`.
+    fn writes(&self, table: TableId) -> usize {
+        self.facts.iter().filter(|fact| matches!(fact, Fact::Writes(id, _) if *id == table)).count()
+    }
+
+    /// The number of its parts that can meet existing rows of `table`.
+    fn changes(&self, table: TableId) -> usize {
+        self.writes(table) - self.count(Fact::Writes(table, Command::Insert)) + self.count(Fact::OnConflict(table))
+    }
+
+    /// The facts of the table's triggers, defaults, policies and rules.
+    fn attachments(&self, table: TableId) -> Vec<&'a Fact> {
+        expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
+    }
+
+    /// The tables that reference `parent`, directly or through others. A table references only itself or earlier ones.
+    fn children(&self, parent: TableId) -> Vec<TableId> {
+        let mut children = Vec::new();
+        for child in parent..TABLES_MAX {
+            let references = |to: &TableId| !facts_of_steps_with(self.steps, &Fact::ForeignKey(child, *to)).is_empty();
+            if references(&parent) || children.iter().any(references) {
+                children.push(child);
+            }
+        }
+        children
+    }
+}
+
+fn facts_of_steps_with<'a>(steps: &'a [Step], fact: &Fact) -> Vec<&'a Fact> {
+    steps.iter().map(|step| step.tree.facts()).filter(|facts| facts.contains(&fact)).flatten().collect()
+}
+
+/// Adds the facts of each object that is used, transitively.
+fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
+    let mut next = 0;
+    while let Some(&fact) = facts.get(next) {
+        if let Fact::Uses(name) = fact
+            && !facts[..next].contains(&fact)
+        {
+            facts.extend(facts_of_steps_with(steps, &Fact::Defines(name.clone())));
+        }
+        next += 1;
+    }
+    facts
+}
+
+fn row_written_twice(statement: &Statement, table: TableId) -> bool {
+    statement.has(Fact::WritingWith(table)) && statement.writes(table) > 1 && statement.changes(table) > 0
+}
+
+fn foreign_key_action_timing(statement: &Statement, parent: TableId) -> bool {
+    statement.children(parent).into_iter().any(|child| {
+        let has_with = statement.has(Fact::WritingWith(parent)) || statement.has(Fact::WritingWith(child));
+        has_with && statement.writes(parent) > 0 && statement.writes(child) > usize::from(child == parent)
+    })
+}
+
+fn with_reread_after_wait(statement: &Statement, table: TableId) -> bool {
+    statement.has_waited && statement.has(Fact::WritingWith(table)) && statement.has(Fact::Reads(table))
+}
+
+fn locking_query_runs_twice(statement: &Statement, table: TableId) -> bool {
+    statement.has(Fact::Locks(table)) && statement.has(Fact::SideEffect)
+}
+
+fn skip_locked_hides_rows(statement: &Statement, table: TableId) -> bool {
+    statement.has(Fact::SkipsLocked(table)) && statement.count(Fact::Reads(table)) + statement.changes(table) > 1
+}
+
+fn function_visibility(statement: &Statement, table: TableId) -> bool {
+    let triggers = statement.attachments(table);
+    let is_special = statement.has(Fact::OnConflict(table)) || triggers.contains(&&Fact::StableTrigger);
+    let trigger_observes = is_special && triggers.contains(&&Fact::Observes(table));
+    statement.writes(table) > 0 && (statement.has(Fact::Observes(table)) || trigger_observes)
+}
+
+fn function_call_count(statement: &Statement, table: TableId) -> bool {
+    statement.has(Fact::Reads(table)) && statement.has(Fact::SideEffect) && statement.has(Fact::StopsEarly)
+}
+
+fn cascade_triggers(statement: &Statement, parent: TableId) -> bool {
+    let mut triggers = statement.children(parent).into_iter().flat_map(|child| statement.attachments(child));
+    statement.changes(parent) > 0 && triggers.any(|fact| matches!(fact, Fact::StatementTrigger | Fact::RecordsCaller))
+}
+
+fn moved_row(statement: &Statement, table: TableId) -> bool {
+    let locks_rows = statement.changes(table) > 0 || statement.has(Fact::Locks(table));
+    statement.has_waited && locks_rows && statement.concurrent.contains(&&Fact::SetsKey(table))
+}
+
+/// A second run shows through its side effects, or through rows that another session has written meanwhile.
+fn restart_after_wait(statement: &Statement, table: TableId) -> bool {
+    let scans =
+        statement.has(Fact::Reads(table)) || statement.changes(table) > statement.count(Fact::OnConflict(table));
+    let is_written = statement.concurrent.iter().any(|fact| matches!(fact, Fact::Writes(id, _) if *id == table));
+    statement.has_waited && (statement.has(Fact::SideEffect) || scans && is_written)
+}

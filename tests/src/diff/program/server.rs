@@ -1,0 +1,278 @@
+//! Runs a program on one server, and records what happens.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use futures::future::select_all;
+use tokio::{task::JoinHandle, time::timeout};
+use tokio_postgres::{Client, Config};
+
+use super::{
+    session::Session,
+    step::{Action, Step, block_of},
+};
+use crate::{
+    cluster::connect,
+    diff::answer::Answer,
+    lock_waits::{Dialect, waiting_pids},
+    wait::Stopwatch,
+};
+
+/// A statement that neither ends nor waits for a lock within this time hangs.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Where a wait is likely: the time between two looks at the locks, and how many looks in a row must show the wait.
+const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
+/// The same where PostgreSQL did not wait. Together they outlast FlareDB's deadlock detection.
+const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
+
+/// The roles that programs use. They exist once for each server.
+pub const ROLES: &str = "CREATE ROLE alice; CREATE ROLE bob";
+/// The session that reads the tables at the end.
+pub const INSPECTOR: char = 'z';
+
+/// A step ends, or begins to wait for a lock.
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// The step's position in [`Trace::steps`].
+    pub step: usize,
+    /// `None` for a wait.
+    pub answer: Option<Answer>,
+}
+
+/// One run of a program.
+#[derive(Clone, Debug, Default)]
+pub struct Trace {
+    /// The program, then a COMMIT for each open block, then a query for each relation.
+    pub steps: Vec<Step>,
+    /// What happened, in order.
+    pub events: Vec<Event>,
+    /// Qualified names of the tables and sequences at the end, and whether each is a table.
+    pub relations: Vec<(String, bool)>,
+}
+
+impl Trace {
+    /// The answer to a step, if it has ended.
+    pub fn answer(&self, step: usize) -> Option<&Answer> {
+        self.events.iter().filter(|event| event.step == step).find_map(|event| event.answer.as_ref())
+    }
+
+    /// The SQLSTATE of a step that has failed.
+    pub fn error(&self, step: usize) -> Option<&str> {
+        match self.answer(step)? {
+            Answer::Refused(state, _) => Some(state),
+            _ => None,
+        }
+    }
+
+    /// Whether a step has waited for a lock.
+    pub fn has_waited(&self, step: usize) -> bool {
+        self.events.iter().any(|event| event.step == step && event.answer.is_none())
+    }
+
+    /// Whether a connection was lost or a statement hung.
+    pub fn is_broken(&self) -> bool {
+        self.events.iter().any(|event| matches!(event.answer, Some(Answer::Lost(_))))
+    }
+}
+
+/// Makes PostgreSQL visit rows in another order.
+#[derive(Clone, Copy, Debug)]
+pub struct Variant {
+    /// The expression by which tables are sorted before each step.
+    pub sort_key: &'static str,
+    /// The planner's methods to turn off: `seqscan` for `enable_seqscan`.
+    pub disabled_methods: &'static [&'static str],
+}
+
+/// A database for programs, on PostgreSQL or FlareDB.
+pub struct Server {
+    dialect: Dialect,
+    config: Config,
+    monitor: Client,
+    sessions: BTreeMap<char, Arc<Session>>,
+}
+
+impl Server {
+    /// Takes over the empty database of `connection`. On FlareDB, programs get a database beside that one.
+    pub async fn connect(dialect: Dialect, connection: &str) -> Result<Server> {
+        let monitor = connect(connection).await?;
+        let (setup, parameters) = match dialect {
+            Dialect::Postgres => (include_str!("sort_rows.sql"), "options='-c deadlock_timeout=50ms'"),
+            Dialect::FlareDb => (ROLES, "dbname=program"),
+        };
+        monitor.batch_execute(setup).await?;
+        Ok(Server {
+            dialect,
+            config: format!("{connection} {parameters}").parse()?,
+            monitor,
+            sessions: BTreeMap::new(),
+        })
+    }
+
+    /// Empties the database. PostgreSQL keeps its database and connections, because new ones cost more than a program.
+    async fn reset(&mut self) -> Result<()> {
+        for (name, session) in std::mem::take(&mut self.sessions) {
+            if timeout(PATIENCE, session.discard()).await? && self.dialect == Dialect::Postgres {
+                self.sessions.insert(name, session);
+            }
+        }
+        let statements = match self.dialect {
+            Dialect::Postgres => [
+                "DROP SCHEMA IF EXISTS public, app CASCADE",
+                "CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC",
+            ],
+            Dialect::FlareDb => ["DROP DATABASE IF EXISTS program WITH (FORCE)", "CREATE DATABASE program"],
+        };
+        for sql in statements {
+            timeout(PATIENCE, self.monitor.batch_execute(sql)).await??;
+        }
+        Ok(())
+    }
+
+    /// Runs a program in an empty database. Fails if the server cannot be reached or reset.
+    ///
+    /// `reference` is an earlier run on PostgreSQL. It names the relations to read at the end, and tells where waits are likely.
+    pub async fn run(
+        &mut self,
+        program: &[Step],
+        reference: Option<&Trace>,
+        variant: Option<Variant>,
+    ) -> Result<Trace> {
+        self.reset().await?;
+        let mut steps = program.to_vec();
+        let mut names: Vec<char> = program.iter().map(|step| step.session).chain([INSPECTOR]).collect();
+        names.sort_unstable();
+        names.dedup();
+        for name in names {
+            if !self.sessions.contains_key(&name) {
+                self.sessions.insert(name, Arc::new(Session::connect(&self.config).await?));
+            }
+            for method in variant.iter().flat_map(|variant| variant.disabled_methods) {
+                self.sessions[&name].query(&format!("SET enable_{method} = off")).await;
+            }
+            steps.push(Step::control(name, Action::Commit));
+            if block_of(&steps, steps.len() - 1).is_none() {
+                steps.pop();
+            }
+        }
+        let mut scheduler = Scheduler { server: self, reference, trace: Trace::default(), running: Vec::new() };
+        scheduler.run(steps, variant).await?;
+        let relations = match reference {
+            Some(reference) => reference.relations.clone(),
+            None => self.relations().await?,
+        };
+        let queries = relations.iter().map(|(name, is_table)| match is_table {
+            true => Step::simple(INSPECTOR, format!("SELECT * FROM ONLY {name}")),
+            false => Step::simple(INSPECTOR, format!("SELECT last_value, is_called FROM {name}")),
+        });
+        scheduler.run(queries.collect(), None).await?;
+        Ok(Trace { relations, ..scheduler.trace })
+    }
+
+    async fn relations(&self) -> Result<Vec<(String, bool)>> {
+        let sql = "SELECT format('%s.%I', relnamespace::regnamespace, relname), relkind <> 'S' FROM pg_class \
+                   WHERE oid >= 16384 AND relkind IN ('r', 'm', 'S') AND relpersistence <> 't' ORDER BY 1";
+        Ok(self.monitor.query(sql, &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect())
+    }
+
+    /// Runs `flaredb.check_table` on the tables of the last run. Describes the first table that is not sound.
+    pub async fn check_integrity(&self, trace: &Trace) -> Option<String> {
+        let first_query = trace.steps.len() - trace.relations.len();
+        for (at, (name, is_table)) in trace.relations.iter().enumerate() {
+            if !is_table || trace.error(first_query + at) == Some("42P01") {
+                continue;
+            }
+            let sql = format!("SELECT * FROM flaredb.check_table('{name}')");
+            match timeout(PATIENCE, self.sessions[&INSPECTOR].query(&sql)).await {
+                Ok(Answer::Rows(_, rows)) if rows.is_empty() => {}
+                Ok(answer) => return Some(format!("{sql}: {answer}")),
+                Err(_) => return Some(format!("{sql}: no answer")),
+            }
+        }
+        None
+    }
+}
+
+struct Scheduler<'a> {
+    server: &'a Server,
+    reference: Option<&'a Trace>,
+    trace: Trace,
+    /// The positions of the steps that have not ended, with their tasks.
+    running: Vec<(usize, JoinHandle<Answer>)>,
+}
+
+impl Scheduler<'_> {
+    fn session(&self, step: usize) -> &Arc<Session> {
+        &self.server.sessions[&self.trace.steps[step].session]
+    }
+
+    /// Always starts the first remaining step whose session is idle.
+    async fn run(&mut self, steps: Vec<Step>, variant: Option<Variant>) -> Result<()> {
+        let mut queue: Vec<usize> = (self.trace.steps.len()..).take(steps.len()).collect();
+        self.trace.steps.extend(steps);
+        while !(self.trace.is_broken() || queue.is_empty() && self.running.is_empty()) {
+            let steps = &self.trace.steps;
+            let is_idle = |&step: &usize| self.running.iter().all(|(at, _)| steps[*at].session != steps[step].session);
+            let next = queue.iter().position(is_idle).map(|at| queue.remove(at));
+            if let Some(step) = next {
+                if let Some(variant) = variant {
+                    self.sort_rows(step, variant).await;
+                }
+                let (session, Step { tree, action, .. }) = (Arc::clone(self.session(step)), steps[step].clone());
+                let task = async move { session.send(&tree.sql(0), &action).await };
+                self.running.push((step, tokio::runtime::Handle::current().spawn(task)));
+            }
+            let mut events = self.settle(next).await?;
+            events.sort_by_key(|event| (Some(event.step) != next, event.step));
+            self.trace.events.extend(events);
+        }
+        Ok(())
+    }
+
+    /// Sorting locks the tables. So a block sorts them itself only if no other session has a step before the block's end.
+    async fn sort_rows(&self, step: usize, variant: Variant) {
+        let steps = &self.trace.steps;
+        let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);
+        let is_alone = boundary.is_some_and(|later| later.session == steps[step].session);
+        let in_session = is_alone || block_of(steps, step).is_none();
+        let session = if in_session { self.session(step) } else { &self.server.sessions[&INSPECTOR] };
+        // The call fails in an aborted block, where the order does not matter.
+        session.query(&format!("SELECT tester.sort_rows('{}')", variant.sort_key)).await;
+    }
+
+    /// Collects answers until each running step waits for a lock. Without a new step the sessions are deadlocked, and one step must end.
+    async fn settle(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
+        let (mut events, mut sightings, watch) = (Vec::new(), 0, Stopwatch::start());
+        while !self.running.is_empty() {
+            let (interval, needed) = if self.expects_waits(new_step) { EAGER_POLL } else { LAZY_POLL };
+            let first = select_all(self.running.iter_mut().map(|(_, task)| task));
+            let ended = timeout(interval.max(watch.elapsed() / 4), first).await.map(|(answer, at, _)| (answer, at));
+            if let Ok((answer, at)) = ended {
+                events.push(Event { step: self.running.remove(at).0, answer: Some(answer?) });
+                sightings = 0;
+            } else if watch.elapsed() > PATIENCE {
+                let answer = Some(Answer::Lost(format!("no answer within {PATIENCE:?}")));
+                events.extend(self.running.drain(..).map(|(step, _)| Event { step, answer: answer.clone() }));
+            } else if new_step.is_some() || !events.is_empty() {
+                let pids = timeout(PATIENCE, waiting_pids(&self.server.monitor, self.server.dialect)).await??;
+                let all_wait = self.running.iter().all(|(step, _)| pids.contains(&self.session(*step).pid));
+                sightings = if all_wait { sightings + 1 } else { 0 };
+                if sightings >= needed {
+                    break;
+                }
+            }
+        }
+        let waiter = new_step.filter(|step| self.running.iter().any(|(at, _)| at == step));
+        events.extend(waiter.map(|step| Event { step, answer: None }));
+        Ok(events)
+    }
+
+    /// Whether all running steps were waiting at this point of the reference run.
+    fn expects_waits(&self, new_step: Option<usize>) -> bool {
+        let Some(reference) = self.reference.filter(|_| self.server.dialect == Dialect::FlareDb) else { return true };
+        let from_here = || reference.events.iter().skip_while(|event| Some(event.step) != new_step);
+        let is_release = |event: &&Event| event.answer.is_some() && reference.has_waited(event.step);
+        let released: Vec<usize> = from_here().skip(1).take_while(is_release).map(|event| event.step).collect();
+        self.running.iter().all(|(step, _)| reference.has_waited(*step) && !released.contains(step))
+    }
+}

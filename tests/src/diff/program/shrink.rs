@@ -1,0 +1,129 @@
+//! Removes steps, and parts of statements, as long as a program keeps its difference.
+
+use anyhow::Result;
+
+use super::{
+    compare::{Comparison, Symptom, Verdict},
+    server::Trace,
+    step::{Action, Step},
+    tester::Tester,
+};
+use crate::wait::Stopwatch;
+
+/// Shrinking of one program ends after this time. A program that hangs costs a minute for each attempt.
+const TIME_MAX: std::time::Duration = std::time::Duration::from_secs(300);
+
+/// The smallest program so far that shows a difference.
+pub struct Shrinker<'a> {
+    tester: &'a mut Tester,
+    watch: Stopwatch,
+    /// The program.
+    pub program: Vec<Step>,
+    /// Its runs.
+    pub comparison: Comparison,
+}
+
+impl<'a> Shrinker<'a> {
+    /// Starts from a program whose comparison has found a difference.
+    pub fn new(tester: &'a mut Tester, program: Vec<Step>, comparison: Comparison) -> Shrinker<'a> {
+        Shrinker { tester, watch: Stopwatch::start(), program, comparison }
+    }
+
+    /// Shrinks until every remaining step and fact is needed, which is enough to tell the kind of the difference.
+    pub async fn isolate(&mut self) -> Result<()> {
+        let Verdict::Different(_, last) = self.comparison.verdict() else { return Ok(()) };
+        self.remove(|at| at > last).await?;
+        let trace = self.comparison.postgres.clone();
+        self.remove(|at| at != last && trace.error(at).is_some()).await?;
+        for width in [8, 3, 1] {
+            self.remove_steps(width).await?;
+        }
+        while self.cut_statements(true).await? && self.remove_steps(1).await? {}
+        Ok(())
+    }
+
+    /// Shrinks the rest, for the reader.
+    pub async fn simplify(&mut self) -> Result<()> {
+        self.cut_statements(false).await?;
+        self.remove_steps(1).await.map(drop)
+    }
+
+    /// Goes backwards, so that an object's users are gone before its definition is tried.
+    async fn remove_steps(&mut self, width: usize) -> Result<bool> {
+        let (mut end, mut progress) = (self.program.len(), false);
+        while end > 0 {
+            let start = end.saturating_sub(width);
+            progress |= self.remove(|at| (start..end).contains(&at)).await?;
+            end = start;
+        }
+        Ok(progress)
+    }
+
+    /// Tries the program without some steps. The end of a block stays while its BEGIN does, and goes with it.
+    async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
+        let mut open = Vec::new();
+        let mut candidate = Vec::new();
+        for (at, step) in self.program.iter().enumerate() {
+            if step.ends_block() {
+                candidate.extend(open.contains(&step.session).then(|| step.clone()));
+                open.retain(|session| *session != step.session);
+            } else if !is_removed(at) {
+                open.extend(matches!(step.action, Action::Begin(_)).then_some(step.session));
+                candidate.push(step.clone());
+            }
+        }
+        Ok(candidate.len() < self.program.len() && self.attempt(candidate).await?)
+    }
+
+    /// Tries the cuts that remove a fact, or all others.
+    async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
+        let mut progress = false;
+        for at in (0..self.program.len()).rev() {
+            let mut next = 0;
+            while let Some(cut) = self.program[at].tree.cuts().get(next) {
+                let tree = &self.program[at].tree;
+                let smaller = tree.cut(cut);
+                let is_wanted = (smaller.facts().len() < tree.facts().len()) == removes_facts;
+                // All executions of a prepared statement must keep the same text.
+                let mut candidate = self.program.clone();
+                for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {
+                    step.tree = smaller.clone();
+                }
+                match is_wanted && smaller.sql(0) != tree.sql(0) && self.attempt(candidate).await? {
+                    true => progress = true,
+                    false => next += 1,
+                }
+            }
+        }
+        Ok(progress)
+    }
+
+    async fn attempt(&mut self, candidate: Vec<Step>) -> Result<bool> {
+        if self.watch.elapsed() > TIME_MAX {
+            return Ok(false);
+        }
+        let reference = self.tester.reference(&candidate).await?;
+        if invalid_steps(&reference) > invalid_steps(&self.comparison.postgres) {
+            return Ok(false);
+        }
+        let comparison = self.tester.compare(&candidate, reference).await?;
+        let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
+            // A wrong answer may only be the consequence of an earlier wrong write.
+            (Verdict::Different(Symptom::Rows | Symptom::Outcome(..), _), Verdict::Different(Symptom::Contents, _)) => {
+                true
+            }
+            (Verdict::Different(before, _), Verdict::Different(after, _)) => before == after,
+            _ => false,
+        };
+        if is_kept {
+            (self.program, self.comparison) = (candidate, comparison);
+        }
+        Ok(is_kept)
+    }
+}
+
+/// Counts the steps with bad syntax or an unknown name.
+fn invalid_steps(trace: &Trace) -> usize {
+    let errors = (0..trace.steps.len()).filter_map(|step| trace.error(step));
+    errors.filter(|state| ["42", "26", "34", "3B", "3F"].iter().any(|class| state.starts_with(class))).count()
+}

@@ -1,0 +1,119 @@
+//! The steps of a program, and their form in a script.
+//!
+//! ```text
+//!   a> UPDATE t0 SET n = 1                        session a sends this by the simple protocol
+//!   b> DELETE FROM t0 WHERE id = $1 \bind 3       by the extended protocol; the session prepares each text once
+//!   a> COPY t0 (id, n) FROM STDIN CSV \data 1,2;3,4
+//!   -- a comment
+//! ```
+
+use std::fmt;
+
+use anyhow::{Context as _, Result};
+
+use crate::diff::tree::Tree;
+
+/// An isolation level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// READ COMMITTED.
+    ReadCommitted,
+    /// REPEATABLE READ.
+    RepeatableRead,
+    /// SERIALIZABLE.
+    Serializable,
+}
+
+/// How a step is sent, and what it does to its session's transaction block.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// A statement of the simple protocol.
+    Simple,
+    /// Opens a block.
+    Begin(Isolation),
+    /// Commits a block.
+    Commit,
+    /// Rolls a block back.
+    Rollback,
+    /// A named statement of the extended protocol, with the value of `$1`.
+    Bind(i32),
+    /// COPY FROM STDIN, with `;` between the lines of its data.
+    Copy(String),
+}
+
+const TRANSACTION_CONTROL: [(Action, &str); 5] = [
+    (Action::Begin(Isolation::ReadCommitted), "BEGIN"),
+    (Action::Begin(Isolation::RepeatableRead), "BEGIN ISOLATION LEVEL REPEATABLE READ"),
+    (Action::Begin(Isolation::Serializable), "BEGIN ISOLATION LEVEL SERIALIZABLE"),
+    (Action::Commit, "COMMIT"),
+    (Action::Rollback, "ROLLBACK"),
+];
+
+/// One statement of one session.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The session's name.
+    pub session: char,
+    /// How the statement is sent.
+    pub action: Action,
+    /// The statement.
+    pub tree: Tree,
+}
+
+impl Step {
+    /// A statement of the simple protocol.
+    pub fn simple(session: char, tree: impl Into<Tree>) -> Step {
+        Step { session, action: Action::Simple, tree: tree.into() }
+    }
+
+    /// BEGIN, COMMIT or ROLLBACK. Panics for other actions.
+    pub fn control(session: char, action: Action) -> Step {
+        let found = TRANSACTION_CONTROL.into_iter().find(|(known, _)| *known == action);
+        Step { session, action, tree: found.expect("transaction control").1.into() }
+    }
+
+    /// Whether the step is COMMIT or ROLLBACK.
+    pub fn ends_block(&self) -> bool {
+        matches!(self.action, Action::Commit | Action::Rollback)
+    }
+
+    fn parse(line: &str) -> Result<Step> {
+        let (name, text) = line.split_once("> ").context("a step is NAME> SQL")?;
+        let (sql, action) = if let Some((sql, value)) = text.rsplit_once(" \\bind ") {
+            (sql, Action::Bind(value.parse()?))
+        } else if let Some((sql, data)) = text.rsplit_once(" \\data ") {
+            (sql, Action::Copy(data.to_owned()))
+        } else {
+            let control = TRANSACTION_CONTROL.into_iter().find(|(_, known)| *known == text);
+            (text, control.map_or(Action::Simple, |(action, _)| action))
+        };
+        Ok(Step { session: name.parse()?, action, tree: sql.into() })
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}> {}", self.session, self.tree.sql(0))?;
+        match &self.action {
+            Action::Bind(value) => write!(f, " \\bind {value}"),
+            Action::Copy(data) => write!(f, " \\data {data}"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Reads a script. Fails at a line that is neither a step nor a comment.
+pub fn parse(script: &str) -> Result<Vec<Step>> {
+    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--"));
+    lines.map(|line| Step::parse(line).with_context(|| line.to_owned())).collect()
+}
+
+/// The position of BEGIN and the level of the block that holds the step at `position`, if there is one.
+pub fn block_of(steps: &[Step], position: usize) -> Option<(usize, Isolation)> {
+    let own = (0..position).rev().filter(|&at| steps[at].session == steps[position].session);
+    let begins = own.take_while(|&at| !steps[at].ends_block()).filter_map(|at| match steps[at].action {
+        Action::Begin(level) => Some((at, level)),
+        _ => None,
+    });
+    begins.last()
+}

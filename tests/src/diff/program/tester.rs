@@ -1,0 +1,101 @@
+//! One worker's pair of servers.
+
+use anyhow::{Result, ensure};
+
+use super::{
+    compare::{Comparison, Symptom, Verdict, common_prefix},
+    server::{Server, Trace, Variant},
+    step::{Action, Step},
+};
+use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
+
+/// Runs after which a new FlareDB process takes over, so that the garbage of dropped databases does not slow later programs.
+const RUNS_PER_PROCESS: usize = 300;
+
+const VARIANTS: [Variant; 6] = [
+    Variant { sort_key: "id", disabled_methods: &["indexscan", "hashjoin", "mergejoin", "hashagg"] },
+    Variant { sort_key: "-id", disabled_methods: &["indexscan", "hashjoin", "mergejoin"] },
+    Variant { sort_key: "id", disabled_methods: &["seqscan", "bitmapscan", "nestloop", "hashjoin"] },
+    Variant { sort_key: "n", disabled_methods: &["indexscan", "nestloop", "mergejoin"] },
+    Variant { sort_key: "u", disabled_methods: &["seqscan", "bitmapscan", "hashjoin", "mergejoin"] },
+    Variant { sort_key: "ref", disabled_methods: &["indexscan"] },
+];
+
+/// Runs programs on a database of PostgreSQL and on a FlareDB process of its own.
+pub struct Tester {
+    postgres: Server,
+    flaredb: Option<(Server, Cluster)>,
+    runs: usize,
+    checks_integrity: bool,
+}
+
+impl Tester {
+    /// Creates the worker's database. FlareDB starts with the first run.
+    pub async fn new(postgres: &Postgres, worker: usize, checks_integrity: bool) -> Result<Tester> {
+        let database = format!("program{worker}");
+        postgres.connect().await?.batch_execute(&format!("CREATE DATABASE {database}")).await?;
+        let postgres = Server::connect(Dialect::Postgres, &postgres.connection(&database)).await?;
+        Ok(Tester { postgres, flaredb: None, runs: 0, checks_integrity })
+    }
+
+    /// Runs a program on PostgreSQL alone.
+    pub async fn reference(&mut self, program: &[Step]) -> Result<Trace> {
+        let trace = self.postgres.run(program, None, None).await?;
+        ensure!(!trace.is_broken(), "PostgreSQL did not finish the program: {:?}", trace.events.last());
+        Ok(trace)
+    }
+
+    /// Runs a program on FlareDB. `postgres` is its [`Tester::reference`].
+    pub async fn compare(&mut self, program: &[Step], mut postgres: Trace) -> Result<Comparison> {
+        self.runs += 1;
+        let (mut server, cluster) = match self.flaredb.take().filter(|_| !self.runs.is_multiple_of(RUNS_PER_PROCESS)) {
+            Some(running) => running,
+            None => {
+                let cluster = Cluster::start_ready(1).await;
+                (Server::connect(Dialect::FlareDb, &cluster.nodes()[0].connection()).await?, cluster)
+            }
+        };
+        let flaredb = server.run(program, Some(&postgres), None).await?;
+        let mut corruption = None;
+        if !flaredb.is_broken() {
+            if self.checks_integrity {
+                corruption = server.check_integrity(&flaredb).await;
+            }
+            self.flaredb = Some((server, cluster));
+        }
+        if (0..program.len()).any(|step| flaredb.error(step) == Some("0A000") && postgres.error(step) != Some("0A000"))
+        {
+            postgres = self.postgres.run(&with_refusals(program, &flaredb), Some(&postgres), None).await?;
+        }
+        Ok(Comparison { postgres, flaredb, corruption })
+    }
+
+    /// The comparison's verdict, unless PostgreSQL gives FlareDB's answer with another plan or row order.
+    pub async fn verdict(&mut self, program: &[Step], comparison: &Comparison) -> Result<Verdict> {
+        let verdict = comparison.verdict();
+        if matches!(verdict, Verdict::Different(Symptom::Rows | Symptom::Contents | Symptom::Outcome(..), _)) {
+            let Comparison { postgres, flaredb, .. } = comparison;
+            let program = with_refusals(program, flaredb);
+            for variant in VARIANTS {
+                let other = self.postgres.run(&program, Some(postgres), Some(variant)).await?;
+                if common_prefix(&other, flaredb) > common_prefix(postgres, flaredb) {
+                    return Ok(Verdict::Unspecified("the plan, or the order in which a statement visits rows"));
+                }
+            }
+        }
+        Ok(verdict)
+    }
+}
+
+/// Puts a failing statement in the place of each one that FlareDB has refused.
+fn with_refusals(program: &[Step], flaredb: &Trace) -> Vec<Step> {
+    const FAILURE: &str = "SELECT 1 / 0";
+    let replace = |(at, step): (usize, &Step)| match flaredb.error(at) {
+        Some("0A000") if step.ends_block() => {
+            Step { action: Action::Rollback, ..Step::simple(step.session, format!("ROLLBACK; {FAILURE}")) }
+        }
+        Some("0A000") => Step::simple(step.session, FAILURE),
+        _ => step.clone(),
+    };
+    program.iter().enumerate().map(replace).collect()
+}

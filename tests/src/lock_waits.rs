@@ -1,0 +1,39 @@
+//! Asks a server which of its sessions wait for a lock.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use tokio_postgres::Client;
+
+/// The kind of server, which decides the system views to ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Has `pg_blocking_pids`.
+    Postgres,
+    /// Has `flaredb.locks` and `flaredb.transactions`.
+    FlareDb,
+}
+
+/// Process ids of the sessions that wait for a lock of an open transaction.
+///
+/// A released lock takes a moment to reach its next holder, so callers should see the same answer several times.
+pub async fn waiting_pids(monitor: &Client, dialect: Dialect) -> Result<BTreeSet<i32>> {
+    let rows = |sql: &'static str| monitor.query_typed(sql, &[]);
+    if dialect == Dialect::Postgres {
+        let blocked = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE cardinality(pg_blocking_pids(pid)) > 0";
+        return Ok(rows(blocked).await?.iter().map(|row| row.get(0)).collect());
+    }
+    let locks = rows("SELECT transaction, pid, granted, waits_for FROM flaredb.locks WHERE pid IS NOT NULL").await?;
+    let requests: Vec<_> = locks.iter().filter(|row| !row.get::<_, bool>(2)).collect();
+    if requests.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    // Advisory locks belong to a transaction that only `flaredb.locks` shows.
+    let transactions = rows("SELECT transaction FROM flaredb.transactions").await?;
+    let open: BTreeSet<&str> = transactions.iter().chain(&locks).map(|row| row.get(0)).collect();
+    let blocked = requests.into_iter().filter(|row| {
+        let holders: Option<&str> = row.get(3);
+        holders.is_some_and(|holders| holders.split(", ").all(|holder| open.contains(holder)))
+    });
+    Ok(blocked.map(|row| row.get(1)).collect())
+}
