@@ -39,8 +39,12 @@ pub enum Fact {
     Locks(TableId),
     /// SKIP LOCKED.
     SkipsLocked(TableId),
-    /// LIMIT, EXISTS, INTO or a cursor: the consumer may want only the first rows.
-    StopsEarly,
+    /// EXISTS, or SELECT INTO without LIMIT: only the query's first row is needed.
+    FirstRowOnly,
+    /// A function body in PL/pgSQL.
+    PlPgSql,
+    /// Gives a name or a literal another meaning, without a change of the search path.
+    ChangesResolution,
     /// Calls a function that writes, or draws from a sequence.
     SideEffect,
     /// A query of a function or trigger whose result shows which of the calling statement's writes it sees.

@@ -13,9 +13,9 @@ type Rule = fn(&Statement, TableId) -> bool;
 
 const RULES: [(&str, Rule); 10] = [
     ("row_written_twice", row_written_twice),
-    ("foreign_key_action_timing", foreign_key_action_timing),
-    ("with_reread_after_wait", with_reread_after_wait),
-    ("locking_query_runs_twice", locking_query_runs_twice),
+    ("with_part_order", with_part_order),
+    ("select_into_locks_all", select_into_locks_all),
+    ("function_plan_cache", function_plan_cache),
     ("skip_locked_hides_rows", skip_locked_hides_rows),
     ("function_visibility", function_visibility),
     ("function_call_count", function_call_count),
@@ -30,10 +30,9 @@ pub fn kind(comparison: &Comparison, listed: &[String]) -> Option<&'static str> 
         return None;
     }
     let steps = &comparison.flaredb.steps;
-    let is_definition =
-        |at: usize| steps[at].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)));
+
     let statements: Vec<Statement> =
-        (0..steps.len()).filter(|&at| !is_definition(at)).map(|at| Statement::new(comparison, at)).collect();
+        (0..steps.len()).filter(|&at| !is_definition(&steps[at])).map(|at| Statement::new(comparison, at)).collect();
     let applies = |rule: Rule| statements.iter().any(|statement| (0..TABLES_MAX).any(|table| rule(statement, table)));
     RULES
         .into_iter()
@@ -41,7 +40,13 @@ pub fn kind(comparison: &Comparison, listed: &[String]) -> Option<&'static str> 
         .map(|(name, _)| name)
 }
 
+fn is_definition(step: &Step) -> bool {
+    step.tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)))
+}
+
 struct Statement<'a> {
+    comparison: &'a Comparison,
+    position: usize,
     steps: &'a [Step],
     /// Its facts, with those of the functions, views and prepared statements that it uses.
     facts: Vec<&'a Fact>,
@@ -57,6 +62,8 @@ impl<'a> Statement<'a> {
         let is_read_committed = block_of(steps, at).is_none_or(|(_, level)| level == Isolation::ReadCommitted);
         let others = steps.iter().filter(|step| step.session != steps[at].session);
         Statement {
+            comparison,
+            position: at,
             steps,
             facts: expand(steps, steps[at].tree.facts()),
             concurrent: expand(steps, others.flat_map(|step| step.tree.facts()).collect()),
@@ -85,6 +92,12 @@ impl<'a> Statement<'a> {
     /// The facts of the table's triggers, defaults, policies and rules.
     fn attachments(&self, table: TableId) -> Vec<&'a Fact> {
         expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
+    }
+
+    /// Its facts, with the attachments of the tables that it writes.
+    fn with_attachments(&self) -> Vec<&'a Fact> {
+        let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
+        written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
     }
 
     /// The tables that reference `parent`, directly or through others. A table references only itself or earlier ones.
@@ -119,22 +132,29 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
 }
 
 fn row_written_twice(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::WritingWith(table)) && statement.writes(table) > 1 && statement.changes(table) > 0
+    statement.has(Fact::WritingWith(table)) && statement.changes(table) > 1
 }
 
-fn foreign_key_action_timing(statement: &Statement, parent: TableId) -> bool {
-    statement.children(parent).into_iter().any(|child| {
-        let has_with = statement.has(Fact::WritingWith(parent)) || statement.has(Fact::WritingWith(child));
-        has_with && statement.writes(parent) > 0 && statement.writes(child) > usize::from(child == parent)
-    })
+/// The order shows where two parts write one table, or where a function or trigger looks at a part's table.
+fn with_part_order(statement: &Statement, table: TableId) -> bool {
+    let is_observed = statement.with_attachments().contains(&&Fact::Observes(table));
+    let parts: usize = (0..TABLES_MAX).map(|table| statement.writes(table)).sum();
+    statement.has(Fact::WritingWith(table)) && (statement.writes(table) > 1 || is_observed && parts > 1)
 }
 
-fn with_reread_after_wait(statement: &Statement, table: TableId) -> bool {
-    statement.has_waited && statement.has(Fact::WritingWith(table)) && statement.has(Fact::Reads(table))
+fn select_into_locks_all(statement: &Statement, table: TableId) -> bool {
+    statement.has(Fact::Locks(table)) && statement.has(Fact::FirstRowOnly)
 }
 
-fn locking_query_runs_twice(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::Locks(table)) && statement.has(Fact::SideEffect)
+/// The session runs PL/pgSQL before and after a name or a literal gets another meaning.
+fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
+    let Statement { comparison, steps, position, .. } = *statement;
+    let runs_plpgsql = |at: usize| {
+        let is_own = steps[at].session == steps[position].session && !is_definition(&steps[at]);
+        is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
+    };
+    let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&Fact::ChangesResolution));
+    runs_plpgsql(position) && change.is_some_and(|change| (0..change).any(runs_plpgsql))
 }
 
 fn skip_locked_hides_rows(statement: &Statement, table: TableId) -> bool {
@@ -143,13 +163,13 @@ fn skip_locked_hides_rows(statement: &Statement, table: TableId) -> bool {
 
 fn function_visibility(statement: &Statement, table: TableId) -> bool {
     let triggers = statement.attachments(table);
-    let is_special = statement.has(Fact::OnConflict(table)) || triggers.contains(&&Fact::StableTrigger);
-    let trigger_observes = is_special && triggers.contains(&&Fact::Observes(table));
+
+    let trigger_observes = triggers.contains(&&Fact::StableTrigger) && triggers.contains(&&Fact::Observes(table));
     statement.writes(table) > 0 && (statement.has(Fact::Observes(table)) || trigger_observes)
 }
 
 fn function_call_count(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::Reads(table)) && statement.has(Fact::SideEffect) && statement.has(Fact::StopsEarly)
+    statement.has(Fact::Reads(table)) && statement.has(Fact::SideEffect) && statement.has(Fact::FirstRowOnly)
 }
 
 fn cascade_triggers(statement: &Statement, parent: TableId) -> bool {

@@ -6,6 +6,7 @@ impl Generator {
     /// `scope` is `LOCAL ` or empty.
     pub(super) fn set_time_zone(&self, scope: &str) -> Tree {
         sql!("SET {}TIME ZONE '{}'", scope, self.pick(&["UTC", "Asia/Tokyo", "America/Chicago"]))
+            .with(Fact::ChangesResolution)
     }
 
     /// Changes a setting that decides what statements mean, if the program has a feature with one.

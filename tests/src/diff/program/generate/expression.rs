@@ -14,6 +14,7 @@ impl Generator {
     pub(super) fn key(&self) -> Tree {
         choose!(self;
             12 if self.has_parameter.get() => "$1".into(),
+            14 if self.is_contended => 1.into(),
             5 => self.between(1, 2).into(),
             3 => self.between(1, 5).into(),
             1 => self.serial.get().into(),
@@ -27,7 +28,8 @@ impl Generator {
             ("id" | "u", false) => self.between(1, 4).to_string(),
             ("ref", true) => self.between(1, 3).to_string(),
             ("n", true) => self.between(0, 4).to_string(),
-            ("s", true) => self.pick(&["a", "b", "A", "c", "a", "b", "o'c", "o''c"]).to_owned(),
+            ("s", true) if self.chance(6) => self.pick(&["o'c", "o''c", "o\\'c"]).to_owned(),
+            ("s", true) => self.pick(&["a", "b", "A", "c"]).to_owned(),
             ("s", false) => "bad".to_owned(),
             ("at", true) => format!("2024-01-0{} {}:00", self.between(1, 2), self.pick(&["03", "12", "21"])),
             ("at", false) => "2023-12-31 21:00".to_owned(),
@@ -49,7 +51,7 @@ impl Generator {
         choose!(self;
             12 => literal.into(),
             1 if column != "id" => "NULL".into(),
-            1 if column == "n" => sql!("- -{}", self.between(0, 4)).or("1"),
+            1 if column == "n" && self.chance(20) => sql!("- -{}", self.between(0, 4)).or("1"),
             5 if column == "n" && has_functions => sql!("weight({})", literal).or("1"),
             5 if column == "s" && has_functions => sql!("{}({}::varchar)", self.pick(&["norm", "upper"]), literal).or("'a'"),
             4 if column == "pair" => sql!("ROW({}, 2.345)::pair", self.constant("n")),
@@ -171,7 +173,7 @@ impl Generator {
     }
 
     pub(super) fn json_subquery(&self, row: &str) -> Tree {
-        let (element, suffix) = (self.pick(&["e", "e.value", "e::text"]), self.pick(&["", "_text"]));
+        let (element, suffix) = (self.pick(&["e", "e.value", "value", "e.value::text"]), self.pick(&["", "_text"]));
         sql!("(SELECT jsonb_agg({}) FROM jsonb_array_elements{}({}doc) e)", element, suffix, row)
     }
 }

@@ -134,6 +134,8 @@ struct Generator {
     has_parameter: Cell<bool>,
     /// The table that most statements of the current episode use.
     focus: TableId,
+    /// Whether sessions interleave in the current episode. Their statements then aim at the same rows.
+    is_contended: bool,
     serial: Cell<u32>,
     steps: Vec<Step>,
 }
@@ -156,6 +158,7 @@ pub fn generate(seed: u64) -> Vec<Step> {
         routines: Vec::new(),
         has_parameter: Cell::new(false),
         focus: 0,
+        is_contended: false,
         serial: Cell::new(5),
         steps: Vec::new(),
     };
@@ -217,7 +220,8 @@ impl Generator {
     fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {
             let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };
-            (if relation.table == self.focus { 4 * weight } else { weight }, filter(relation.kind))
+            let preference = if self.is_contended { 9 } else { 4 };
+            (if relation.table == self.focus { preference * weight } else { weight }, filter(relation.kind))
         };
         self.relations[self.weighted(&Vec::from_iter(self.relations.iter().map(weight)))].clone()
     }

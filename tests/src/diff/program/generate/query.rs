@@ -36,7 +36,7 @@ impl Generator {
     }
 
     pub(super) fn limit(&self, relation: &Relation) -> Tree {
-        sql!("{} LIMIT {}", self.total_order(relation), self.between(1, 2)).with(Fact::StopsEarly)
+        sql!("{} LIMIT {}", self.total_order(relation), self.between(1, 2))
     }
 
     pub(super) fn locking_clause(&self, relation: &Relation) -> Tree {
@@ -96,7 +96,7 @@ impl Generator {
             1 => self.invariant_query(source),
             2 if self.has(Feature::VolatileFunctions) => sql!(
                 "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").with(Fact::SideEffect).or("1"),
-            ).with(Fact::StopsEarly),
+            ).with(Fact::FirstRowOnly),
         )
     }
 

@@ -5,9 +5,12 @@ use super::{Command, Fact, Feature, Generator, Relation, RelationKind, Tree};
 impl Generator {
     /// The rest of CREATE FUNCTION for a function that returns one expression, in one of the languages.
     pub(super) fn function_body(&self, result: impl Into<Tree>) -> Tree {
-        let forms = ["LANGUAGE sql AS $$SELECT {}$$", "RETURN {}", "LANGUAGE plpgsql AS $$BEGIN RETURN {}; END$$"];
         let result: Tree = result.into();
-        sql!(self.pick(&forms), result)
+        choose!(self;
+            1 => sql!("LANGUAGE sql AS $$SELECT {}$$", result),
+            1 => sql!("RETURN {}", result),
+            1 => sql!("LANGUAGE plpgsql AS $$BEGIN RETURN {}; END$$", result).with(Fact::PlPgSql),
+        )
     }
 
     /// Immutable functions and types. Calls do not match the parameter types exactly, so a later overload would match better.
@@ -85,7 +88,8 @@ impl Generator {
         };
         let options =
             if is_stable { sql!(" STABLE").with(Fact::StableTrigger).or("") } else { self.function_options() };
-        let body = sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body);
+        let body =
+            sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Fact::PlPgSql);
         let function =
             sql!("CREATE FUNCTION public.{}() RETURNS trigger{} LANGUAGE plpgsql AS $${}$$", &name, options, body);
         self.emit(function.with(Fact::Defines(name.clone())));
@@ -144,7 +148,7 @@ impl Generator {
             choose!(self;
                 1 => sql!("LANGUAGE sql AS $${}$$", statements()),
                 1 => sql!("BEGIN ATOMIC {}; END", statements()),
-                3 => sql!("LANGUAGE plpgsql AS $${}$$", self.block("RETURN result; ")),
+                3 => sql!("LANGUAGE plpgsql AS $${}$$", self.block("RETURN result; ")).with(Fact::PlPgSql),
             )
         });
         let function = sql!("CREATE FUNCTION public.{}(int) RETURNS int{} {}", &name, self.function_options(), body);
@@ -168,9 +172,10 @@ impl Generator {
             5 => sql!("{}; GET DIAGNOSTICS result = ROW_COUNT;", self.write()),
             1 => sql!("result := {};", self.total()),
             2 => sql!("EXECUTE $q${}$q$ USING {};", self.write(), self.key()),
-            2 => sql!(
-                "SELECT x.id INTO result {} LIMIT 1{};", ordered(), self.maybe(locking, || self.locking_clause(&relation)),
-            ),
+            2 => {
+                let limit = if self.chance(70) { sql!(" LIMIT 1") } else { sql!("").with(Fact::FirstRowOnly).or(" LIMIT 1") };
+                sql!("SELECT x.id INTO result {}{}{};", ordered(), limit, self.maybe(locking, || self.locking_clause(&relation)))
+            },
             1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
             // The handler takes every error that a row can cause, because any of them may come first.
             3 => sql!(

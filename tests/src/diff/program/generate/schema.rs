@@ -5,6 +5,9 @@ use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableI
 /// Rows of a large table. With their padding they pass the 1 MiB and the 1,000 rows from which FlareDB plans otherwise.
 const LARGE_ROWS: u32 = 1_100;
 
+/// Adds one object to the schema.
+type ObjectMaker = fn(&mut Generator);
+
 impl Generator {
     pub(super) fn schema(&mut self) {
         if self.has(Feature::Namesakes) {
@@ -28,7 +31,7 @@ impl Generator {
         if self.has(Feature::VolatileFunctions) {
             self.volatile_functions();
         }
-        let makers: [(Feature, fn(&mut Generator)); 5] = [
+        let makers: [(Feature, ObjectMaker); 5] = [
             (Feature::Indexes, |generator| generator.emit(generator.create_index())),
             (Feature::Views, Generator::create_view),
             (Feature::Triggers, Generator::create_trigger),

@@ -35,11 +35,12 @@ impl Generator {
         while self.steps.len() < end {
             self.focus = self.pick(&self.relations).table;
             sessions.rotate_left(self.between(0, count as u32) as usize);
-            let episode = choose!(self;
-                6 => self.operation(&mut sessions[0], true),
-                2 => self.transaction(&mut sessions[0], true),
-                8 if self.has(Feature::Concurrency) => self.interleaving(&mut sessions),
-            );
+            self.is_contended = self.chance(self.share(Feature::Concurrency, 65));
+            let episode = match self.is_contended {
+                true => self.interleaving(&mut sessions),
+                false if self.chance(28) => self.transaction(&mut sessions[0], true),
+                false => self.operation(&mut sessions[0], true),
+            };
             self.steps.extend(episode);
         }
     }
@@ -88,6 +89,7 @@ impl Generator {
         let one = |tree: Tree| all(vec![tree]);
         choose!(self;
             30 => one(self.statement()),
+            20 if !is_alone => one(self.write()),
             7 => one(self.setting(in_block).unwrap_or_else(|| self.statement())),
             5 if self.has(Feature::Copy) => vec![self.copy(name, &self.stored_relation())],
             5 if self.has(Feature::Copy) && in_block && is_alone => {
@@ -100,7 +102,8 @@ impl Generator {
             14 if !session.executions.is_empty() => vec![self.execute(session)],
             9 if self.has(Feature::Ddl) && is_alone => all(self.schema_change()),
             2 if self.has(Feature::Ddl) => all(self.schema_change()),
-            12 if self.has(Feature::Namesakes) && is_alone => all(self.namesake()),
+            12 if self.has(Feature::Namesakes) && is_alone =>
+                all(self.namesake().into_iter().map(|tree| tree.with(Fact::ChangesResolution)).collect()),
             9 if self.has(Feature::Sequences) => all(Vec::from_iter((0..self.between(1, 2)).map(|_| self.sequence_statement()))),
             2 if self.has(Feature::Locking) && in_block => one(self.explicit_lock()),
             1 if self.has(Feature::ForeignKeys) && in_block =>
