@@ -361,7 +361,12 @@ impl Altering<'_> {
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
         sources[at] = Source::Computed(Scalar::General(Arc::new(converted)));
-        let checks = new.checks.iter().filter(|check| !check.not_valid).map(|check| Check::new(&new, check)).collect();
+        let checks = new
+            .checks
+            .iter()
+            .filter(|check| !check.not_valid && named(&check.expr))
+            .map(|check| Check::new(&new, check))
+            .collect();
         let change = Rewrite { new, sources, checks, what: "ALTER COLUMN TYPE" };
         rewrite(self.gateway, pending, table, change, self.alone).await
     }

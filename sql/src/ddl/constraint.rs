@@ -165,7 +165,11 @@ async fn check_rows(
     let reader = alone.reader(gateway, &[table], "a CHECK constraint").await?;
     alone
         .guard
-        .run(validate::check(&reader, table, &Check::new(&pending.catalog.saying(table, &check.expr), check)))
+        .run(validate::check(
+            &reader,
+            table,
+            &Check::new(&pending.catalog.saying(table, &check.expr), check).in_session(&alone.settings),
+        ))
         .await
 }
 

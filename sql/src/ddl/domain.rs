@@ -119,7 +119,8 @@ async fn check_rows(
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let described = CheckDescriptor::unnamed(binding::rename_column(condition, "value", &column.name)?);
-    let check = check::Check::new(&catalog.saying(table, &described.expr), &described);
+    let check =
+        check::Check::new(&catalog.saying(table, &described.expr), &described).in_session(&place.alone.settings);
     let reader = place.alone.reader(place.gateway, &[table], "ALTER DOMAIN").await?;
     place.alone.guard.run(validate::check(&reader, table, &check)).await.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {

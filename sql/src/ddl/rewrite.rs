@@ -160,7 +160,7 @@ impl<'a> Copier<'a> {
         let Rewrite { mut new, sources, checks, .. } = rewrite;
         // Every row has all of its columns now.
         new.columns.iter_mut().for_each(|column| column.missing = None);
-        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
+        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks).in_session(&settings));
         let drawn = vec![Vec::new(); sources.len()];
         Copier { gateway, backend, old, from, target, sources, settings, drawn }
     }

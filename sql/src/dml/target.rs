@@ -1,6 +1,6 @@
 //! A table that rows are written to. Every new row passes [`Target::check_row`] on its way into a transaction or a bulk load.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
@@ -70,6 +70,19 @@ impl Target {
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
         let (checks, partition) = Check::of(&table);
         Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
+    }
+
+    /// The same for the rows of a session, whose user, time and settings its CHECK constraints see.
+    pub fn in_session(self, settings: &FormatSettings) -> Self {
+        Target { checks: self.checks.into_iter().map(|check| check.in_session(settings)).collect(), ..self }
+    }
+
+    /// [`Target::in_session`] for a target that sessions share. It is copied only if some constraint depends on the session.
+    pub fn shared_in_session(&self, settings: &FormatSettings) -> Cow<'_, Self> {
+        match self.checks.iter().any(|check| check.is_mutable) {
+            true => Cow::Owned(self.clone().in_session(settings)),
+            false => Cow::Borrowed(self),
+        }
     }
 
     /// For the copy of a table's rows that a schema change makes. Of the conditions on rows, only `checks` may have become false.

@@ -97,8 +97,7 @@ pub async fn check(
 ) -> SqlResult<Vec<Fault>> {
     let mut faults = Vec::new();
     for member in catalog.with_partitions(table) {
-        let mut target = Target::new(Table::clone(member));
-        target.checks = target.checks.into_iter().map(|check| check.in_session(settings)).collect();
+        let target = Target::new(Table::clone(member)).in_session(settings);
         let (target, txn) = (&target, reader.txn(member.storage_id));
         TableCheck { catalog, reader, txn, target, faults: &mut faults }.run().await?;
     }

@@ -279,7 +279,10 @@ async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
         rows.push(row);
     }
     let txn = work.reader.txn(plan.target.table.storage_id);
-    plan.target.insert(txn, &rows, work.certainty(plan.target.table.storage_id)).await?;
+    plan.target
+        .shared_in_session(work.settings)
+        .insert(txn, &rows, work.certainty(plan.target.table.storage_id))
+        .await?;
     work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.settle(&plan.target.table, || Pair::inserted(&rows)).await?;
     give_back(plan.returning.as_ref(), &rows, work)
@@ -325,7 +328,10 @@ async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     let txn = work.reader.txn(target.table.storage_id);
     let changes = changes_of(plan, work, chosen(plan, work, txn).await?)?;
     if plan.assignments.is_some() {
-        target.update(txn, &changes, work.certainty(target.table.storage_id), work.plant).await?;
+        target
+            .shared_in_session(work.settings)
+            .update(txn, &changes, work.certainty(target.table.storage_id), work.plant)
+            .await?;
         work.reader.wrote(Counter::Updated, &target.table, changes.len());
         work.settle(&target.table, || Pair::updated(&changes)).await?;
     } else {

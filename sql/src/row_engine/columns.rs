@@ -236,7 +236,7 @@ async fn stream_one(
     let assigned = Vec::from_iter(columns.filter(|at| assigns_all || change.assigned.contains(at)));
     let new = if change.kind == WriteKind::Insert { New::All } else { New::Assigned(&assigned) };
     let plan = binder::write(context, tree, named, new)?;
-    let target = Target::new(Arc::clone(table));
+    let target = Target::new(Arc::clone(table)).in_session(work.settings);
     if work.links.is_some() {
         work.reader.txn(table.storage_id).guard_spills();
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use catalog::{
     ColumnDescriptor,
     error::{SqlError, SqlResult},
-    types::{Datum, values},
+    types::{Datum, FormatSettings, values},
 };
 use kv::RowLockMode;
 use pg::{Value, WriteKind, Written};
@@ -41,6 +41,8 @@ type Shown = Vec<(Vec<Value>, Written)>;
 pub(super) struct Member {
     pub change: RowChange,
     pub target: Target,
+    /// Of the session that writes.
+    settings: FormatSettings,
     /// For each visible column of the named table its position here.
     places: Vec<usize>,
 }
@@ -54,19 +56,24 @@ struct Group {
 
 impl Member {
     /// The named table itself.
-    pub fn named(change: &RowChange) -> Self {
-        let target = Target::new(Arc::clone(&change.table));
-        Member { places: target.table.visible().map(|(at, _)| at).collect(), change: change.clone(), target }
+    pub fn named(change: &RowChange, settings: &FormatSettings) -> Self {
+        let target = Target::new(Arc::clone(&change.table)).in_session(settings);
+        Member {
+            places: target.table.visible().map(|(at, _)| at).collect(),
+            change: change.clone(),
+            target,
+            settings: settings.clone(),
+        }
     }
 
     /// The member with this oid.
     fn of(named: &Member, oid: u32) -> SqlResult<Self> {
         let change = named.change.of_member(oid)?;
-        let target = Target::new(Arc::clone(&change.table));
+        let target = Target::new(Arc::clone(&change.table)).in_session(&named.settings);
         let lacks = || SqlError::internal("a table lacks a column of the one that it belongs to");
         let place = |(_, column): (usize, &ColumnDescriptor)| target.table.position(&column.name);
         let places = named.change.table.visible().map(|column| place(column).ok_or_else(lacks));
-        Ok(Member { places: places.collect::<SqlResult<_>>()?, change, target })
+        Ok(Member { places: places.collect::<SqlResult<_>>()?, change, target, settings: named.settings.clone() })
     }
 
     /// Rows as the named table shows them.

@@ -50,7 +50,7 @@ pub(super) async fn run(
     work: &Work<'_>,
 ) -> SqlResult<(usize, pg::Rows)> {
     tracing::trace!(write_path = if run.columns.is_some() { "columns" } else { "rows" });
-    let named = Member::named(change);
+    let named = Member::named(change, work.settings);
     run.begin_events(change.events.iter().map(|kind| change.event(*kind)).collect()).await?;
     let rows = match change.kind {
         WriteKind::Merge => {

@@ -516,7 +516,7 @@ impl Session {
             snapshot: txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken()),
             txn,
             serializable,
-            settings: FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() },
+            settings: self.timed_settings(),
             lock_timeout: self.lock_timeout(),
             guard: self.guard(),
             backend: Arc::clone(&self.backend),
@@ -545,6 +545,11 @@ impl Session {
             self.lock_changed(&statement).await?;
         }
         Ok(tag)
+    }
+
+    /// The session's settings with the time of its transaction.
+    pub(super) fn timed_settings(&self) -> FormatSettings {
+        FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() }
     }
 
     /// Makes a statement's changes those of the transaction. 55006 for a table whose deferred triggers have not fired.

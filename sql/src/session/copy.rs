@@ -319,7 +319,7 @@ impl Session {
         self.txn().await?;
         self.admit_write("COPY FROM", table.is_temporary())?;
         let now_us = self.open(false)?.now_us;
-        let target = Target::new(Arc::clone(&table));
+        let target = Target::new(Arc::clone(&table)).in_session(&self.timed_settings());
         let is_partitioned = table.family.partitioned_by.is_some();
         let inserts = is_partitioned || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
         if inserts && snapshot.has_rules(table.id) {

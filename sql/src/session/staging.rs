@@ -58,7 +58,8 @@ impl Loads for Session {
     fn begin_load<'a>(&'a mut self, table: &'a Table, may_stage: bool) -> BoxFuture<'a, SqlResult<Option<BulkWriter>>> {
         Box::pin(async move {
             let (storage, client) = (table.storage_id, self.gateway.client().clone());
-            let writer = |table: &Table| BulkWriter::new(client, Target::new(Arc::clone(table)));
+            let settings = self.timed_settings();
+            let writer = |table: &Table| BulkWriter::new(client, Target::new(Arc::clone(table)).in_session(&settings));
             if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
                 Arc::make_mut(pending).fill(storage);
                 self.gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
@@ -112,7 +113,8 @@ impl Session {
             }
         }
         let txn = self.txn().await?;
-        let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
+        let (from, to) =
+            (Target::new(Arc::clone(&staged.successor)), Target::new(table).in_session(&self.timed_settings()));
         guarded(self, async {
             let reader = gateway.client().begin().await?;
             let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });

@@ -61,7 +61,7 @@ impl Integrity<'_> {
         action: Action,
         gone: &[Gone],
     ) -> SqlResult<Vec<Pair>> {
-        let target = Target::new(Table::clone(child));
+        let target = Target::new(Table::clone(child)).in_session(self.settings);
         let deleting = action == Action::Cascade && gone.iter().all(|gone| gone.new.is_none());
         let mode = if deleting { RowLockMode::KeyWrite } else { RowLockMode::NoKeyUpdate };
         let keys: Vec<Vec<Datum>> = gone.iter().map(|gone| gone.old.clone()).collect();
