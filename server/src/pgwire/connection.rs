@@ -7,7 +7,12 @@
 //!            └────────────── Sync ──────────────────────────────────▶ ReadyForQuery ┘
 //! ```
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    any::Any,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+};
 
 use futures::FutureExt;
 use pgwire::messages::{
@@ -113,7 +118,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             return Ok(());
         }
         let done = match frame.decode() {
-            Ok(message) => self.dispatch(message).await,
+            Ok(message) => {
+                let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
+                done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into()))
+            }
             Err(malformed) => Err(malformed.into()),
         };
         match done {
@@ -267,7 +275,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 }
                 Step::Rows(batch) => {
                     for row in 0..batch.len() {
-                        self.wire.say().data_row(|out| batch.encode_row(row, formats, out))?;
+                        // A panic must not leave half a message in the output.
+                        self.wire.say().data_row(|out| {
+                            catch_unwind(AssertUnwindSafe(|| batch.encode_row(row, formats, out)))
+                                .unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic)))
+                        })?;
                         self.wire.relieve().await?;
                     }
                 }
@@ -329,6 +341,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.wire.flush_before_read();
         self.at_rest = true;
     }
+}
+
+/// Turns a statement's panic into its error.
+fn recover(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
+    tracing::error!(panic = platform::clock::panic_message(panic), "a statement panicked");
+    session.recover_from_panic()
 }
 
 /// The unnamed statement and portal have an empty name.

@@ -10,18 +10,18 @@ use rupg_types::{Value, oid};
 
 use crate::{
     Facts, Names,
-    compat::wait_policy,
+    compat::{column_definitions, function_alias, group_keys, volatile_keys, wait_policy},
     extensions::base_type,
     fifteen, fold,
     here::Here,
-    json_rows, json_subscripts, lists, locators,
+    json_subscripts, lists, locators,
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
     postponed, privileges, row_security,
     statement::Statement,
     system, tree, unread,
-    walk::{each_node, each_query, visit},
+    walk::{each_node, each_query, try_visit_mut, visit},
 };
 
 /// A statement and its names, with what it reads of system tables.
@@ -145,6 +145,9 @@ type Ruled = (Vec<(Statement, bool)>, Option<Error>);
 impl Statement {
     /// Analyses a statement. `declared` are the types of parameters that the client said, 0 for "find out"; `extended`: there may be more.
     pub fn new(parsed: &Parsed, names: Arc<Names>, declared: &[u32], extended: bool, facts: &Facts) -> Result<Self> {
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Here::naming(facts, &names))? {
+            return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        }
         let (mut node, names) = said(parsed, names)?;
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)
@@ -188,6 +191,9 @@ impl Statement {
     ) -> Result<Option<Ruled>> {
         if !has_rules(&names) {
             return Ok(None);
+        }
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Here::naming(facts, &names))? {
+            return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         let (node, names) = said(parsed, names)?;
         let products = rupg_analyze::query_rewrite(&node, &Here::naming(facts, &names)).map_err(fifteen::worded)?;
@@ -252,12 +258,20 @@ impl Statement {
         base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut |query| check_elements(query, names));
         each_query(&mut query, &mut |query| crate::compat::nested_domains::put_in(query, names.catalog()));
-        json_rows::put_in(&mut query);
+        try_visit_mut(&mut query, |query| {
+            function_alias::check(query)?;
+            group_keys::check(query)?;
+            query
+                .relations
+                .iter_mut()
+                .try_for_each(|relation| column_definitions::attach(relation, own::takes_column_list))
+        })?;
         each_query(&mut query, &mut own::put_in);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         locators::put_in(&mut query)?;
         unread::leave_out(&mut query);
+        try_visit_mut(&mut query, |query| volatile_keys::compute_once(query).map(|()| group_keys::separate(query)))?;
         postponed::put_in(&mut query);
         fold::prepare(&mut query);
         once::keep(&mut query);

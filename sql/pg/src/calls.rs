@@ -1,14 +1,18 @@
 //! Functions and triggers of users. Their statements are run by the session, through [`Host::execute`]; expressions that read no table are
 //! computed here.
 
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
 
 use rupg_analyze::{Env, Query};
-use rupg_catalog::Catalog;
+use rupg_catalog::{Catalog, Function};
 use rupg_common::{Error, Result, SqlState};
 use rupg_exec::Plan;
 use rupg_pgcatalog::builtin;
-use rupg_plpgsql::{Cache, Fetched, Spi};
+use rupg_plpgsql::{Cache, Fetched, Spi, TriggerCall};
 use rupg_sql::{
     Lexer,
     nodes::{CURSOR_OPT_NO_SCROLL, FetchDirection, Node},
@@ -21,14 +25,18 @@ use rupg_types::{
 
 use crate::{
     Facts, Host, Names,
-    compat::wait_policy,
+    compat::{
+        call_types, column_definitions,
+        source::{self, plpgsql},
+        wait_policy,
+    },
     cursor::Motion,
     extensions,
     facts::User,
     here::{Functions, Here},
     host::{Done, invalid_termination},
     objects::is_sorted_cast,
-    oids::{INLINE_CODE, SQL, object_of},
+    oids::{INLINE_CODE, PG_CATALOG, SQL, object_of},
     parsed::parse,
     refcursors::SharedCursors,
     statement::{Rows, Statement, Tables},
@@ -52,14 +60,16 @@ impl Functions for Users {
         if let Some(values) = extensions::call(function, &call, arguments) {
             return values;
         }
-        let calls = Calls::new(here)?;
-        called(here, function, || match calls.catalog().function(function) {
-            Some(code) if object_of(function) == Some(INLINE_CODE) => {
-                rupg_plpgsql::inline(&calls, &code.src).map(|()| vec![Value::Null])
-            }
-            Some(known) if known.lang == SQL => values_of_sql(&calls, function, (types, gives), arguments),
-            _ => rupg_plpgsql::call(&calls, function, types, gives, arguments),
-        })
+        let list = column_definitions::of_call(function, arguments);
+        let count = arguments.len() - usize::from(list.is_some());
+        let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
+        let known = here.now().shared_names()?.catalog().function(function);
+        let known = known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))?;
+        let resolved = call_types::arguments(known, types, arguments, here.now())?;
+        let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
+        let mut values = called(here, function, || Calls::new(here)?.function(known, (types, gives), arguments))?;
+        call_types::coerce_results(&mut values, known, (types, gives), list, here.now())?;
+        Ok(values)
     }
     fn rows(&self, here: &Here<'_>, function: u32, types: &[u32], arguments: &[Value]) -> Result<(Vec<u32>, Rows)> {
         called(here, function, || run_sql(&Calls::new(here)?, function, types, arguments))
@@ -111,13 +121,63 @@ pub(crate) struct Calls<'a, 'b> {
     cursors: SharedCursors,
     /// Why a block could not begin or end: said with its next statement.
     failed: RefCell<Option<Error>>,
+    /// The PL/pgSQL function that is being called.
+    callee: Option<Callee>,
+}
+
+/// What the compilation of a PL/pgSQL function depends on, beside its definition.
+#[derive(Default)]
+struct Callee {
+    function: u32,
+    /// `pg_proc.proallargtypes` for this call.
+    parameters: Vec<u32>,
+    /// The type of NEW and OLD.
+    trigger_row: Option<u32>,
+    /// The interpreter has asked for the catalog once, to validate its cache. It asks again only to compile the function.
+    is_cache_checked: Cell<bool>,
 }
 
 impl<'a, 'b> Calls<'a, 'b> {
     /// 0A000 where no statement runs.
     pub(crate) fn new(here: &'a Here<'b>) -> Result<Self> {
         here.shared_names()?;
-        Ok(Calls { here, cursors: here.host().cursors(), failed: RefCell::new(None) })
+        Ok(Calls { here, cursors: here.host().cursors(), failed: RefCell::new(None), callee: None })
+    }
+
+    /// Runs a function in SQL or PL/pgSQL: one value, or those of a set.
+    fn function(mut self, known: &Function, (types, gives): (&[u32], u32), arguments: &[Value]) -> Result<Vec<Value>> {
+        if known.lang == SQL {
+            return values_of_sql(&self, known.oid, (types, gives), arguments);
+        }
+        if object_of(known.oid) == Some(INLINE_CODE) {
+            let catalog = self.catalog();
+            let code = catalog.function(known.oid).unwrap_or(known);
+            let corrected = plpgsql::body(code, None, self.env());
+            return rupg_plpgsql::inline(&self, corrected.as_ref().unwrap_or(&code.src)).map(|()| vec![Value::Null]);
+        }
+        let parameters = call_types::parameters(known, types)?;
+        self.callee = Some(Callee { function: known.oid, parameters, ..Callee::default() });
+        rupg_plpgsql::call(&self, known.oid, types, gives, arguments)
+    }
+
+    /// Runs a trigger's function in PL/pgSQL for a table with this row type.
+    pub(crate) fn trigger(mut self, call: &TriggerCall<'_>, row_type: u32) -> Result<Option<Vec<Value>>> {
+        self.callee =
+            Some(Callee { function: call.trigger.function, trigger_row: Some(row_type), ..Callee::default() });
+        rupg_plpgsql::trigger(&self, call)
+    }
+
+    /// A catalog with the corrected callee, if the interpreter is about to compile a function that needs a correction.
+    fn for_compilation(&self, catalog: &Catalog) -> Option<Catalog> {
+        let callee = self.callee.as_ref().filter(|callee| callee.is_cache_checked.replace(true))?;
+        let known = catalog.function(callee.function)?;
+        let body = plpgsql::body(known, callee.trigger_row, self.env());
+        let mut corrected = (body.is_some() || callee.parameters != known.allargtypes).then(|| catalog.clone())?;
+        let correct = |function: &mut Function| {
+            function.allargtypes.clone_from(&callee.parameters);
+            function.src = body.unwrap_or_else(|| known.src.clone());
+        };
+        corrected.alter_function(callee.function, correct).ok().map(|()| corrected)
     }
 
     fn host(&self) -> &dyn Host {
@@ -162,18 +222,21 @@ impl Spi for Calls<'_, '_> {
     }
     fn catalog(&self) -> Arc<Catalog> {
         let names = self.here.now().shared_names();
-        names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default()
+        let catalog =
+            names.map(|names| extensions::base_type::bodies::for_interpreter(names.catalog())).unwrap_or_default();
+        self.for_compilation(&catalog).map_or(catalog, Arc::new)
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
-        let (rows, count) =
+        let (mut rows, count) =
             self.run(self.statement(&*wait_policy::restore_in_plpgsql(plan.query(), self)?)?, parameters)?;
-        // The interpreter computes the text of EXECUTE through this call, and does not say what the text is for.
-        if let ([row], true) = (&rows[..], self.here.calls().is_dynamic.get())
-            && let [Value::Text(text)] = &row[..]
+        if matches!(plan.columns(), [column] if column.name == plpgsql::DYNAMIC_STATEMENT)
+            && let Some(Value::Text(text)) = rows.iter_mut().flatten().next()
             && is_query(text)
-            && let Some(names) = self.host().names_for(text)?
         {
-            self.here.rename(&names);
+            self.host().names_for(text)?.iter().for_each(|names| self.here.rename(names));
+            if let Some(corrected) = plpgsql::dynamic_statement(text, self.env()) {
+                *text = corrected;
+            }
         }
         Ok((rows, count))
     }
@@ -291,15 +354,33 @@ fn is_query(text: &str) -> bool {
 
 /// The statements of a function in SQL. `RETURN x` becomes `SELECT x`, because only a statement lists the privileges that it needs.
 fn script(here: &Here<'_>, function: u32) -> Result<rupg_analyze::Script> {
-    if let Some(script) = rupg_analyze::function_script(here, function)? {
+    let known = here.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
+    let source = known.and_then(|known| source::sql_body(known, here));
+    // A body in a string resolves its names by the caller's search path. rupg would take the creator's.
+    let mut path = Vec::from_iter(here.search_path().into_iter().filter(|schema| *schema != crate::own::NAMESPACE));
+    if !path.contains(&PG_CATALOG) {
+        path.insert(0, PG_CATALOG);
+    }
+    // The expressions of a table have no caller's path.
+    let has_other_path = here.host().authority().is_some()
+        && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
+    if source.is_none()
+        && !has_other_path
+        && let Some(script) = rupg_analyze::function_script(here, function)?
+    {
         return Ok(script);
     }
     let mut names = crate::Names::clone(here.shared_names()?);
     names.catalog_mut().alter_function(function, |known| {
-        if let Some(body) = &mut known.body
-            && let Some(text) = with_atomic_body(&body.text)
-        {
+        let Some(body) = &mut known.body else { return };
+        if let Some(text) = with_atomic_body(&body.text) {
             body.text = text;
+        }
+        if has_other_path {
+            body.path = path;
+        }
+        if let Some(source) = source {
+            known.src = source;
         }
     })?;
     let script = rupg_analyze::function_script(&Here::naming(here.facts, &names), function)?;

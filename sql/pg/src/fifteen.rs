@@ -12,7 +12,7 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 use rupg_types::{Numeric, NumericSign, Value, numeric_in, numeric_out};
 
-use crate::walk::each_node;
+use crate::{compat::number_syntax, walk::each_node};
 
 /// `pg_type.oid`, ascending.
 const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
@@ -184,22 +184,12 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
     None
 }
 
-/// The types whose input has taken other bases and underscores since version 16.
-pub(crate) fn has_later_digits(of: u32) -> bool {
-    use rupg_types::oid::{INT2, INT4, INT8, NUMERIC, OID};
-    matches!(of, INT2 | INT4 | INT8 | NUMERIC | OID)
-}
-
 /// Refuses the input forms that came later: 22P02 for `0x1F` and `1_000`, 22007 for an interval without end.
 ///
 /// Returns a text that later versions read as 15 reads `text`. They take an oid with a leading zero for octal.
 pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     let word = || text.trim().trim_start_matches(['+', '-']);
-    if has_later_digits(oid) && text.bytes().any(|byte| matches!(byte.to_ascii_lowercase(), b'_' | b'x' | b'o' | b'b'))
-    {
-        let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(oid));
-        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
-    }
+    number_syntax::check_number(oid, text)?;
     if oid == rupg_types::oid::INTERVAL && word().eq_ignore_ascii_case("infinity") {
         let message = format!("invalid input syntax for type interval: \"{text}\"");
         return Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message));
@@ -216,7 +206,12 @@ pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
 /// A cast from text to the type of the call's result.
 pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
-    rupg_func::input(call.ret, &input_text(call.ret, text)?, -1, call.session)
+    number_syntax::check_input(call.ret, text, call.session)?;
+    let value = rupg_func::input(call.ret, &input_text(call.ret, text)?, -1, call.session)?;
+    if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
+        rupg_exec::check_input(call.ret, &value, call.session)?;
+    }
+    Ok(value)
 }
 
 /// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.

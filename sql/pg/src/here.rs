@@ -117,8 +117,6 @@ pub(crate) struct Running {
     paths: RefCell<Vec<Option<Vec<String>>>>,
     /// The scope of the innermost function. `None` outside of functions.
     scope: RefCell<Option<CallScope>>,
-    /// A function that has run may have EXECUTE.
-    pub is_dynamic: Cell<bool>,
     /// How many of the running functions are no procedures. The transaction cannot end while one runs.
     pub atomic: Cell<u32>,
     /// When the transaction began, if a procedure has ended the statement's first transaction.
@@ -206,8 +204,6 @@ impl<'a> Here<'a> {
     /// Runs the body of a user's function with the function's settings, and as its owner if it is SECURITY DEFINER.
     pub(crate) fn within<T>(&self, function: u32, body: impl FnOnce() -> Result<T>) -> Result<T> {
         let known = self.now().names().and_then(|names| names.catalog().function(function));
-        let has_execute = |body: &str| body.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"execute"));
-        self.calls.is_dynamic.set(self.calls.is_dynamic.get() || known.is_some_and(|known| has_execute(&known.src)));
         let Some(known) = known.filter(|known| known.secdef || !known.config.is_empty()) else { return body() };
         self.host.enter_function(&known.config, known.secdef.then_some(function))?;
         rupg_analyze::Env::push_function_settings(self, &known.config)?;
@@ -391,7 +387,8 @@ impl rupg_func::Session for Here<'_> {
     fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         if own::is_own(function) {
             let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
-            return own::call(&call, function, arguments, &Around { env: self, names: self.names(), host: self.host });
+            let around = Around { env: self, names: self.names(), host: self.host };
+            return types::restoring(|| self.now().names(), || own::call(&call, function, arguments, &around));
         }
         self.functions.values(self, function, (types, gives), arguments)
     }

@@ -1,14 +1,15 @@
 //! `json_populate_record`, `json_to_record` and their kin: rows of JSON objects (PostgreSQL's manual, 9.16).
 //!
 //! A column takes the value under its name: an object for a composite type, an array for an array type, and the text of any other
-//! value through the type's input function. The columns of a column definition list are known to the query alone; [`put_in`] writes them
-//! into the call, as its last argument.
+//! value through the type's input function.
 
-use rupg_analyze::{Env, Expr, ExprKind, Query, Relation, row_type_fields};
+use rupg_analyze::{Env, row_type_fields};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Session, type_error};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
+
+use crate::compat::column_definitions::{self, Field};
 
 /// What one of the functions takes and gives.
 #[derive(Clone, Copy, Debug)]
@@ -37,52 +38,19 @@ pub(crate) const FORMS: [Form; 8] = [
     form(3491, "jsonb_to_recordset", false, true),
 ];
 
-/// A column of the rows.
-#[derive(Clone, Debug)]
-struct Field {
-    name: String,
-    oid: u32,
-    type_mod: i32,
-}
-
-/// Writes the columns of column definition lists into the calls.
-pub(crate) fn put_in(query: &mut Query) {
-    crate::walk::each_relation(query, &mut define_columns);
-}
-
-fn define_columns(relation: &mut Relation) {
-    let Some(function) = &mut relation.function else { return };
-    let mut rest = relation.columns.as_slice();
-    for ((call, width), defined) in function.calls.iter_mut().zip(&function.coldefs) {
-        let (columns, others) = rest.split_at((*width).min(rest.len()));
-        rest = others;
-        let ExprKind::Func(func) = &mut call.kind else { continue };
-        if !defined || !FORMS.iter().any(|form| form.oid == func.oid) {
-            continue;
-        }
-        let said = Record {
-            types: columns.iter().flat_map(|_| [oid::OID, oid::INT4]).collect(),
-            values: columns.iter().flat_map(|column| [Value::Oid(column.ty), Value::Int4(column.typmod)]).collect(),
-            names: Some(columns.iter().flat_map(|column| [column.name.clone(), String::new()]).collect()),
-        };
-        let kind = ExprKind::Const(Value::Record(Box::new(said)));
-        func.args.push(Expr { kind, ty: oid::RECORD, typmod: -1, location: None });
-    }
-}
-
 /// The rows that a call gives.
 pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
-    let said: Option<Vec<Field>> = arguments.get(at + 1..).and_then(|rest| rest.iter().find_map(definition));
+    let said = column_definitions::of_call(form.oid, arguments);
     // The engine takes what such a function gives for the one column that there is.
     let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
     let fields = match (row_type_fields(env, call.ret), base, said) {
         (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
         (None, Some(base), said) => {
             let fields = of_record(base);
-            said.map_or(Ok(()), |said| check_match(&fields, &said))?;
+            said.map_or(Ok(()), |said| column_definitions::check(&base.types, &said))?;
             fields
         }
         (None, None, Some(said)) => said,
@@ -113,18 +81,6 @@ pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn E
     items.iter().map(row).collect()
 }
 
-/// What [`put_in`] has written.
-fn definition(argument: &Value) -> Option<Vec<Field>> {
-    let Value::Record(said) = argument else { return None };
-    let field = |(name, kind): (&[String], &[Value])| match (name, kind) {
-        ([name, _], [Value::Oid(oid), Value::Int4(type_mod)]) => {
-            Some(Field { name: name.clone(), oid: *oid, type_mod: *type_mod })
-        }
-        _ => None,
-    };
-    said.names.as_deref()?.chunks(2).zip(said.values.chunks(2)).map(field).collect()
-}
-
 fn of_record(record: &Record) -> Vec<Field> {
     let name = |at: usize| record.names.as_ref().and_then(|names| names.get(at).cloned());
     let field = |(at, oid): (usize, &u32)| Field {
@@ -133,25 +89,6 @@ fn of_record(record: &Record) -> Vec<Field> {
         type_mod: -1,
     };
     record.types.iter().enumerate().map(field).collect()
-}
-
-fn check_match(given: &[Field], said: &[Field]) -> Result<()> {
-    let wrong = |detail: String| {
-        let message = "function return row and query-specified return row do not match";
-        Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
-    };
-    if given.len() != said.len() {
-        let plural = if given.len() == 1 { "" } else { "s" };
-        let (count, wanted) = (given.len(), said.len());
-        return wrong(format!("Returned row contains {count} attribute{plural}, but query expects {wanted}."));
-    }
-    match given.iter().zip(said).position(|(given, said)| given.oid != said.oid) {
-        Some(at) => {
-            let [given, said] = [&given[at], &said[at]].map(|field| rupg_types::format_type(field.oid));
-            wrong(format!("Returned type {given} at ordinal position {}, but query expects {said}.", at + 1))
-        }
-        None => Ok(()),
-    }
 }
 
 fn no_columns(form: Form) -> Error {

@@ -19,7 +19,7 @@
 //!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
 //!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
 //!   here                                                    the session, as the crates behind the door want it
-//!   own  sizes  caseless  system  once  scans  lookups      what FlareDB answers otherwise than they do
+//!   own  sizes  compat  system  once  scans  lookups        what FlareDB answers otherwise than they do
 //!   leading  postponed  locators                            which rows a query needs, and when it computes its columns
 //!   host  call_scope  statement  tree  names  types  facts  data
 //!   ddl                                                     DDL as typed statements
@@ -41,7 +41,6 @@ pub mod binding;
 mod builtin;
 pub mod call_scope;
 mod calls;
-mod caseless;
 pub mod check_table;
 pub mod comment;
 mod compat;

@@ -190,6 +190,8 @@ pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
                 each(&mut window.orderClause, out);
             }
         }
+        Node::ReturnStmt(body) => out.extend(&mut body.returnval),
+        Node::XmlExpr(xml) => out.extend(xml.named_args.iter_mut().chain(&mut xml.args).flatten()),
         Node::GroupingSet(set) => each(&mut set.content, out),
         Node::GroupingFunc(call) => each(&mut call.args, out),
         Node::WindowDef(window) => {

@@ -21,7 +21,9 @@ use rupg_sql::{
 use rupg_types::oid;
 
 use crate::{
-    Facts, Names, extensions, fifteen,
+    Facts, Names,
+    compat::source,
+    extensions, fifteen,
     here::Here,
     oids::{self, MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parsed::{Parsed, parse, quoted},
@@ -474,6 +476,9 @@ impl Names {
 
     /// Runs one statement of these; its notices.
     pub(crate) fn run(&mut self, parsed: &Parsed, facts: &Facts) -> Result<Vec<Error>> {
+        if let Some((corrected, edits)) = parsed.corrected(&[], || Here::naming(facts, self))? {
+            return self.run(&corrected, facts).map_err(|error| edits.locate(error));
+        }
         let mut changed = Catalog::clone(self.catalog());
         let here = Here::naming(facts, self);
         let linked = extensions::linked(&parsed.node);
@@ -481,16 +486,9 @@ impl Names {
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let defined = rupg_analyze::define(node, parsed.text(), &here, &mut changed, OWNER);
         drop(here);
-        // The body is right so far, and the function's calls cast that column.
-        if facts.check_bodies && defined.result.as_ref().is_err_and(is_sorted_cast) {
-            return self.run(parsed, &Facts { check_bodies: false, ..facts.clone() });
-        }
-        // A body in SQL may call its own function, so it is checked again once the function exists.
-        if let (Node::CreateFunctionStmt(create), Err(error)) = (&parsed.node, &defined.result)
-            && facts.check_bodies
-            && error.state() == SqlState::UNDEFINED_FUNCTION
-        {
-            return self.run_recursive(parsed, create, facts);
+        // A body in SQL may call its own function or need a correction, so it is checked again once the function exists.
+        if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
+            return self.run_then_check(parsed, create, facts);
         }
         defined.result.map_err(fifteen::worded)?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
@@ -508,13 +506,26 @@ impl Names {
     }
 
     /// Makes a function without checking its body, and then checks the body beside the function.
-    fn run_recursive(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
+    fn run_then_check(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
         let mut made = self.clone();
         let notices = made.run(parsed, &Facts { check_bodies: false, ..facts.clone() })?;
-        let again = Node::CreateFunctionStmt(Box::new(CreateFunctionStmt { replace: true, ..create.clone() }));
-        let mut checked = Catalog::clone(made.catalog());
-        let defined = rupg_analyze::define(&again, parsed.text(), &Here::naming(facts, &made), &mut checked, OWNER);
-        defined.result.map_err(fifteen::worded)?;
+        let here = Here::naming(facts, &made);
+        let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
+        let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
+        let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
+        let corrected = function.and_then(|function| source::sql_body(function, &here));
+        for option in again.options.iter_mut().flatten() {
+            if let (Node::DefElem(option), Some(body)) = (option, &corrected)
+                && option.defname.as_deref() == Some("as")
+            {
+                option.arg = Some(Node::List(vec![Some(Node::String(body.as_str().into()))]));
+            }
+        }
+        let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
+        let result = rupg_analyze::define(&again, parsed.text(), &here, &mut checked, OWNER).result;
+        // A call of the function casts a sorted column in an outer query.
+        result.err().filter(|error| !is_sorted_cast(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;
+        drop(here);
         *self = made;
         Ok(notices)
     }

@@ -42,7 +42,15 @@ pub(crate) fn keep(query: &mut Query) {
     // A reader that is a query of WITH itself was counted with each of its copies.
     let mut readers = BTreeMap::new();
     unread::count_readers(query, &mut readers);
-    found.retain(|known| known.places > 1 && readers.get(&known.name) != Some(&1));
+    let mut rescanned = Vec::new();
+    if !found.is_empty() {
+        tree::each_reader(query, false, &mut |name, _, is_rescanned| {
+            rescanned.extend(is_rescanned.then(|| name.to_owned()))
+        });
+    }
+    // A WITH inside of a correlated subquery may run again with that subquery.
+    rescanned.retain(|name| query.ctes.iter().any(|cte| cte.name == *name));
+    found.retain(|known| (known.places > 1 && readers.get(&known.name) != Some(&1)) || rescanned.contains(&known.name));
     if found.is_empty() {
         return;
     }

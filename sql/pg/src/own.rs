@@ -6,19 +6,19 @@
 
 use std::sync::Once;
 
-use rupg_analyze::{CastForm, Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
+use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     Array, Value,
-    oid::{BPCHAR, TEXT, VARCHAR},
+    oid::{BOOL, BPCHAR, OID, RECORD, TEXT, TEXT_ARRAY, VARCHAR},
 };
 
 use crate::{
-    Host, Names, SqlState, caseless, check_table,
-    compat::nested_domains,
+    Host, Names, SqlState, check_table,
+    compat::{column_definitions, nested_domains, number_syntax, regex_locale},
     extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
     json_subscripts,
@@ -41,15 +41,15 @@ enum Run {
     /// Through the session, to any number of values.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
     /// To any number of values.
-    Set(fn(&[Value]) -> Vec<Value>),
+    Set(fn(&[Value]) -> Result<Vec<Value>>),
     /// What PostgreSQL 15 gives where newer versions give something else; `None`: they do not differ.
     Fifteen(fn(&[Value]) -> Result<Option<Value>>),
     /// The value of newer versions, changed to that of PostgreSQL 15.
     Amended(fn(Value) -> Value),
     /// With its texts in lower case. The crates behind the door fold ASCII letters only.
     Caseless,
-    /// Unchanged, but for the pattern: see [`caseless`].
-    Flagged,
+    /// Unchanged, but for the pattern: see [`regex_locale`].
+    Regex,
     /// From the values, their types and the settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// An aggregate of two variables, or a function of its state.
@@ -77,6 +77,7 @@ pub(crate) const UNNEST: u32 = 2331;
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
+    (MATCH_ARRAY, Run::Called(match_array)),
     (NUMBER_INPUT, Run::Called(fifteen::number_input)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
@@ -99,7 +100,7 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (2580, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "double precision"))),
     (1172, Run::Fifteen(|arguments| fifteen::interval_field(arguments, false))),
     (6204, Run::Fifteen(|arguments| fifteen::interval_field(arguments, true))),
-    (3082, Run::Set(|_| extensions::available())),
+    (3082, Run::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Run::Called(nested_domains::check)),
     (check_table::OID, Run::SessionSet(check_table::faults)),
     (3423, Run::SessionSet(partition_tree::tree)),
@@ -132,10 +133,10 @@ const FUNCTIONS: &[(u32, Run)] = &[
 /// The engine holds a large value so many times before it can be interrupted.
 const COPIES: f64 = 3.0;
 
-/// ILIKE and `~*` with their negations, for text and character. The type `name` has the collation C.
-const CASELESS: [u32; 8] = [1633, 1634, 1660, 1661, 1238, 1239, 1656, 1657];
-/// ILIKE and NOT ILIKE of text.
-const ILIKE: [u32; 2] = [1633, 1634];
+/// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
+const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
+/// The number of [`match_array`]. PostgreSQL has no function with this oid.
+const MATCH_ARRAY: u32 = 9989;
 /// `lower(text)`.
 const LOWER: u32 = 870;
 
@@ -143,12 +144,12 @@ const LOWER: u32 = 870;
 fn replacement(function: u32) -> Option<Run> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
-        .or_else(|| CASELESS.contains(&function).then_some(Run::Caseless))
+        .or_else(|| ILIKE.contains(&function).then_some(Run::Caseless))
         .or_else(|| {
             (regression::AGGREGATES.contains(&function) || regression::has_state(function)).then_some(Run::Regression)
         })
         .or_else(|| sizes::estimate(function).map(Run::Sized))
-        .or_else(|| caseless::flags_place(function).map(|_| Run::Flagged))
+        .or_else(|| regex_locale::takes_pattern(function).then_some(Run::Regex))
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
@@ -235,8 +236,11 @@ pub(crate) fn register() {
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
             let is_known = rupg_func::kernel(row.oid).is_some()
-                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Flagged | Run::Regression));
-            let (name, namespace) = if is_known { ("", row.namespace) } else { (row.name, NAMESPACE) };
+                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Regex | Run::Regression));
+            // PL/pgSQL folds constants before `put_in` runs, so it must find the functions that depend on the locale by name.
+            let uses_locale =
+                matches!(replacement(row.oid), Some(Run::Text(_))) || (row.name.starts_with("regexp_") && !row.retset);
+            let (name, namespace) = if is_known && !uses_locale { ("", row.namespace) } else { (row.name, NAMESPACE) };
             builtin::add_system_proc(ProcRow {
                 oid: row.oid + OWN_FUNCTIONS,
                 lang: HANDED_OUT,
@@ -248,50 +252,20 @@ pub(crate) fn register() {
         standard::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(ProcRow {
+            oid: OWN_FUNCTIONS + MATCH_ARRAY,
+            name: "",
+            nargs: 4,
+            argtypes: &[TEXT, TEXT_ARRAY, OID, BOOL],
+            rettype: BOOL,
+            ..json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT)
+        });
     });
 }
 
 /// Has a query call them.
 pub(crate) fn put_in(query: &mut Query) {
-    query.each_expr_mut(0, &mut |expr, _| {
-        expr.each_mut(0, &mut |expr, _| {
-            // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
-            let gives_rows = builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
-            if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
-                expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
-            }
-            if let ExprKind::CoerceViaIo(value, _) = &expr.kind
-                && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
-                && fifteen::has_later_digits(expr.ty)
-            {
-                expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
-            }
-            // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
-            if let ExprKind::Func(call) = &mut expr.kind
-                && call.oid == SUBSTRING_SIMILAR
-            {
-                let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
-                *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
-            }
-            let function = match &mut expr.kind {
-                ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
-                // The engine does not tell a handed out function that VARIADIC was said.
-                ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
-                ExprKind::Func(call) => &mut call.oid,
-                ExprKind::Agg(call) => &mut call.oid,
-                ExprKind::Window(call) => &mut call.oid,
-                ExprKind::ScalarArrayOp { func, args, .. } if ILIKE.contains(func) => {
-                    lower_operands(args);
-                    return false;
-                }
-                _ => return false,
-            };
-            if is_replaced(*function) {
-                *function += OWN_FUNCTIONS;
-            }
-            false
-        });
-    });
+    query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
     // Under a LIMIT the engine's own series stops early, which a function that is handed out cannot.
     walk::visit_mut(query, &mut |query| {
         sizes::each_limited(query, false, &mut |expr| {
@@ -307,18 +281,61 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
+/// Has an expression call them.
+pub(crate) fn replace_calls(expr: &mut Expr) {
+    expr.each_mut(0, &mut |expr, _| {
+        // In FROM the engine makes columns of the rows that handed out functions give, and only of those.
+        let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
+        if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
+            expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
+        }
+        if let ExprKind::CoerceViaIo(value, _) = &expr.kind
+            && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
+            && number_syntax::may_contain_numbers(expr.ty)
+        {
+            expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
+        }
+        // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
+        if let ExprKind::Func(call) = &mut expr.kind
+            && call.oid == SUBSTRING_SIMILAR
+        {
+            let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
+            *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
+        }
+        let function = match &mut expr.kind {
+            ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
+            // The engine does not tell a handed out function that VARIADIC was said.
+            ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
+            ExprKind::Func(call) => &mut call.oid,
+            ExprKind::Agg(call) => &mut call.oid,
+            ExprKind::Window(call) => &mut call.oid,
+            // In ANY and ALL the engine calls only its own functions.
+            ExprKind::ScalarArrayOp { func, args, any }
+                if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
+            {
+                let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
+                args.extend(constants.map(|(value, of)| Expr::new(ExprKind::Const(value), of)));
+                expr.kind = ExprKind::Func(plain_call(OWN_FUNCTIONS + MATCH_ARRAY, std::mem::take(args)));
+                return false;
+            }
+            _ => return false,
+        };
+        if is_replaced(*function) {
+            *function += OWN_FUNCTIONS;
+        }
+        false
+    });
+}
+
 /// A call of a function that gives one value.
 pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
     Func { oid, args, form: FuncForm::Call, variadic: false, retset: false }
 }
 
-/// For ILIKE ANY and ALL, where the engine calls only its own functions.
-fn lower_operands(operands: &mut [Expr]) {
-    let [text, patterns] = operands else { return };
-    let lower = |text| Expr::new(ExprKind::Func(plain_call(LOWER + OWN_FUNCTIONS, vec![text])), TEXT);
-    *text = lower(text.clone());
-    let element = Box::new(lower(Expr::new(ExprKind::CaseTest, TEXT)));
-    patterns.kind = ExprKind::ArrayCoerce { arg: Box::new(patterns.clone()), element, form: CastForm::Implicit };
+/// The function reads a column definition list from its arguments.
+pub(crate) fn takes_column_list(function: u32) -> bool {
+    let function = original(function);
+    function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
 }
 
 /// The function is one of them.
@@ -351,7 +368,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         return Ok(values);
     }
     let oid = original(function);
-    let arguments = &*caseless::arguments(oid, arguments);
+    let arguments = &*regex_locale::arguments(oid, arguments)?;
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
@@ -361,8 +378,8 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         None => newer().map(|value| vec![value]),
     };
     let value = match replacement(oid) {
-        Some(Run::Flagged) => return unchanged(),
-        Some(Run::Set(run)) => return Ok(run(arguments)),
+        Some(Run::Regex) => return unchanged(),
+        Some(Run::Set(run)) => return run(arguments),
         Some(Run::SessionSet(run)) => return run(arguments, around.host),
         Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
@@ -398,7 +415,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Fifteen(_)
         | Run::Amended(_)
         | Run::Caseless
-        | Run::Flagged
+        | Run::Regex
         | Run::Sized(_)
         | Run::Called(_)
         | Run::Regression
@@ -416,7 +433,7 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
 }
 
-/// A text with each letter beyond ASCII in lower case, and as many letters as before. In patterns, `\D` is not `\d`.
+/// A text with each letter beyond ASCII in lower case, and as many letters as before.
 fn lowered(value: &Value) -> Value {
     let Value::Text(text) = value else { return value.clone() };
     Value::Text(
@@ -456,11 +473,40 @@ fn without_maintain(mut acl: Value) -> Value {
     acl
 }
 
-fn elements(arguments: &[Value]) -> Vec<Value> {
-    match arguments {
-        [Value::Array(array)] => array.values.iter().map(|value| value.clone().unwrap_or(Value::Null)).collect(),
-        _ => Vec::new(),
+/// `unnest` of rows.
+fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
+    let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
+    let list = column_definitions::of_call(UNNEST, arguments);
+    let element = |value: &Option<Value>| {
+        if let (Some(Value::Record(row)), Some(list)) = (value, &list) {
+            column_definitions::check(&row.types, list)?;
+        }
+        Ok(value.clone().unwrap_or(Value::Null))
+    };
+    array.values.iter().map(element).collect()
+}
+
+/// `text op ANY (patterns)` or `ALL`. The arguments are both operands, the operator's function, and true for ANY.
+fn match_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
+        return Ok(Value::Null);
+    };
+    let kernel = rupg_func::kernel(*function).ok_or_else(|| Error::internal("an operator has no body"))?;
+    let mut result = Value::Bool(!any);
+    for pattern in &patterns.values {
+        let Some(pattern) = pattern.as_ref().filter(|_| !text.is_null()) else {
+            result = Value::Null;
+            continue;
+        };
+        let mut pair = [text.clone(), pattern.clone()];
+        if ILIKE.contains(function) {
+            pair = pair.each_ref().map(lowered);
+        }
+        if kernel(call, &regex_locale::arguments(*function, &pair)?)? == Value::Bool(*any) {
+            return Ok(Value::Bool(*any));
+        }
     }
+    Ok(result)
 }
 
 /// `towupper` gives one character: ß stays.

@@ -5,7 +5,13 @@ use std::{ops::Range, sync::Arc};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{Lexer, nodes::Node, token};
 
-use crate::lists;
+use crate::{
+    compat::{
+        number_syntax,
+        source::{self, scope::Scope, text::Edits},
+    },
+    lists,
+};
 
 pub use rupg_analyze::WriteKind;
 
@@ -18,6 +24,8 @@ pub struct Parsed {
     pub(crate) node: Node,
     text: Arc<str>,
     range: Range<usize>,
+    /// [`Parsed::corrected`] may change the statement.
+    has_candidates: bool,
 }
 
 /// What a statement does.
@@ -39,6 +47,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>> {
         let at = error.location;
         Error::from(error).with_position(at)
     })?;
+    number_syntax::check_constants(text)?;
     let text: Arc<str> = text.into();
     let mut statements = Vec::new();
     for node in list.into_iter().flatten() {
@@ -50,7 +59,8 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>> {
         };
         if let Some(mut node) = raw.stmt {
             lists::spell_out(&mut node);
-            statements.push(Parsed { node, text: Arc::clone(&text), range: start..end });
+            let has_candidates = source::has_candidates(&mut node);
+            statements.push(Parsed { node, text: Arc::clone(&text), range: start..end, has_candidates });
         }
     }
     Ok(statements)
@@ -71,6 +81,22 @@ impl Parsed {
     pub(crate) fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
         let Node::SelectStmt(select) = &self.node else { return None };
         std::iter::successors(Some(&**select), |select| select.larg.as_deref()).last()?.intoClause.as_deref()
+    }
+
+    /// The statement with the corrections of its source text, and those edits; `None` if it needs none.
+    pub(crate) fn corrected<E: rupg_analyze::Env>(
+        &self,
+        parameters: &[u32],
+        env: impl FnOnce() -> E,
+    ) -> Result<Option<(Parsed, Edits)>> {
+        if !self.has_candidates {
+            return Ok(None);
+        }
+        let text = &self.text[..self.range.end];
+        let edits = source::edits(text, self.node.clone(), Scope::new(&env(), parameters));
+        let Some(text) = edits.apply(text) else { return Ok(None) };
+        let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
+        Ok(corrected.map(|corrected| (Parsed { has_candidates: false, ..corrected }, edits)))
     }
 
     /// INSERT, UPDATE, DELETE or MERGE.

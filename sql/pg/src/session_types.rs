@@ -5,6 +5,7 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 
 use crate::{
     aliases,
+    compat::domain_checks,
     extensions::base_type,
     oids::{C, SQL, object_of},
 };
@@ -38,6 +39,7 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
         })
     }));
     base_type::catalog::complete(&mut all, catalog);
+    all.iter_mut().for_each(domain_checks::use_overrides);
     add_aliases(&mut all, catalog, shown);
     all
 }

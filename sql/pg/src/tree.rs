@@ -2,10 +2,12 @@
 //!
 //! [`Statement::settled`] gives the tree of one run: parameters, the session's settings and the time have become constants.
 
+use std::collections::BTreeSet;
+
 use rupg_analyze::{Cte, Write, WriteKind};
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::LockClauseStrength;
-use rupg_types::Value;
+use rupg_types::{Value, oid};
 
 pub use rupg_analyze::{
     Aggref, BoolOp, BoolTest, Case, Column, Expr, ExprKind, FrameBound, FrameExclusion, FrameMode, FromFunction,
@@ -49,7 +51,7 @@ pub struct Function {
 
 /// The function with an oid of a tree.
 pub fn function(oid: u32) -> Option<Function> {
-    let row = builtin::proc_by_oid(own::original(oid))?;
+    let row = builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
     let volatility = match row.volatile {
         b'i' => Volatility::Immutable,
         b's' => Volatility::Stable,
@@ -140,12 +142,58 @@ impl Statement {
 }
 
 /// It gives other rows each time it runs.
-pub(crate) fn gives_others(query: &Query) -> bool {
+pub fn gives_others(query: &Query) -> bool {
     let mut others = false;
     visit(query, &mut |query| {
         others |= query.exprs().into_iter().any(|expr| behaviour(expr).0 == Volatility::Volatile);
     });
     others
+}
+
+/// The WITH queries whose rows a parallel plan must keep, by name: they may be read more than once, and two runs may differ.
+pub fn unrepeatable_ctes(query: &Query) -> BTreeSet<String> {
+    let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());
+    each_reader(query, false, &mut |name, inner, is_rescanned| {
+        if (!seen.insert(name.to_owned()) || is_rescanned) && (gives_others(inner) || depends_on_order(inner)) {
+            found.insert(name.to_owned());
+        }
+    });
+    found
+}
+
+/// Calls `see` for each place that reads a WITH query, with whether a correlated subquery around that place reads it again.
+pub(crate) fn each_reader(query: &Query, is_rescanned: bool, see: &mut impl FnMut(&str, &Query, bool)) {
+    for relation in &query.relations {
+        let Some(inner) = &relation.subquery else { continue };
+        relation.cte.iter().for_each(|cte| see(&cte.name, inner, is_rescanned && !reads_outer(inner)));
+        each_reader(inner, is_rescanned || (relation.lateral && reads_outer(inner)), see);
+    }
+    for expr in query.exprs() {
+        expr.find(0, &mut |expr, depth| {
+            if let (ExprKind::SubLink(link), 0) = (&expr.kind, depth) {
+                each_reader(&link.query, is_rescanned || reads_outer(&link.query), see);
+            }
+            None::<()>
+        });
+    }
+}
+
+/// The rows of a query may depend on the order in which its input arrives.
+fn depends_on_order(query: &Query) -> bool {
+    let mut is_sensitive = |expr: &Expr, _| {
+        let ExprKind::Agg(call) = &expr.kind else { return None };
+        match function(call.oid).map(|known| known.name) {
+            Some("count" | "min" | "max" | "bool_and" | "bool_or") => None,
+            Some("sum" | "avg") if !matches!(expr.ty, oid::FLOAT4 | oid::FLOAT8) => None,
+            _ => Some(()),
+        }
+    };
+    let mut found = false;
+    visit(query, &mut |query| {
+        found |= query.limit.is_some() || query.offset.is_some() || query.distinct_on || !query.windows.is_empty();
+        found |= query.exprs().into_iter().any(|expr| expr.find(0, &mut is_sensitive).is_some());
+    });
+    found
 }
 
 /// Of a locking clause, weakest first.
@@ -383,7 +431,7 @@ impl Gate {
     }
 
     pub(crate) fn relation(self) -> Relation {
-        let column = Column { name: String::new(), ty: rupg_types::oid::BOOL, typmod: -1, not_null: false };
+        let column = Column { name: String::new(), ty: oid::BOOL, typmod: -1, not_null: false };
         let values = Some(vec![vec![Expr::new(ExprKind::Const(Value::Bool(false)), column.ty)]]);
         Relation { name: self.name().to_owned(), values, ..given(vec![column]) }
     }

@@ -204,10 +204,9 @@ impl Firing {
             .iter()
             .map(|trigger| rupg_analyze::trigger_when(&here, trigger.oid))
             .collect::<Result<Vec<_>>>()?;
-        conditions
-            .iter_mut()
-            .flatten()
-            .try_for_each(|(_, condition)| base_type::prepare(condition, names.catalog()))?;
+        conditions.iter_mut().flatten().try_for_each(|(_, condition)| {
+            base_type::prepare(condition, names.catalog()).map(|()| crate::own::replace_calls(condition))
+        })?;
         let or_nulls =
             |row: &Option<Vec<Value>>| row.clone().unwrap_or_else(|| vec![Value::Null; relation.columns.len()]);
         let decides = matches!(self.timing, Timing::BeforeRow | Timing::InsteadOfRow);
@@ -282,7 +281,7 @@ impl Firing {
         // An AFTER trigger sees the rows of its statement in any case.
         let mut scope = here.call_scope().of_function(true);
         (scope.depth, scope.tables) = (scope.depth + 1, tables);
-        here.in_scope(scope, || here.within(trigger.function, || rupg_plpgsql::trigger(&Calls::new(here)?, &call)))
+        here.in_scope(scope, || here.within(trigger.function, || Calls::new(here)?.trigger(&call, relation.row_type)))
             .map_err(fifteen::worded)
     }
 }

@@ -38,6 +38,8 @@ static GENERATION: AtomicU64 = AtomicU64::new(1);
 thread_local! {
     /// Which generation the thread looks types up in; 0 for those of a statement.
     static USED: Cell<u64> = const { Cell::new(0) };
+    /// How often the thread has been given another set of types and functions.
+    static SWITCHES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Has this thread know the types and functions of a statement.
@@ -45,9 +47,20 @@ pub(crate) fn use_names(names: &Names) {
     use_types(names.types().to_vec());
 }
 
+/// Runs `work`. If that has given the thread other types and functions, as deparsing does, those of `names` come back.
+pub(crate) fn restoring<'a, T>(names: impl FnOnce() -> Option<&'a Names>, work: impl FnOnce() -> T) -> T {
+    let before = SWITCHES.get();
+    let result = work();
+    if SWITCHES.get() != before {
+        names().into_iter().for_each(use_names);
+    }
+    result
+}
+
 pub(crate) fn use_types(mut types: Vec<SessionType>) {
     types.extend(regression::aggregates(oids::OWN_FUNCTIONS));
     USED.set(0);
+    SWITCHES.set(SWITCHES.get() + 1);
     builtin::use_session_types(types);
 }
 
@@ -117,6 +130,7 @@ pub(crate) fn use_learned() {
     if USED.replace(newest) == newest {
         return;
     }
+    SWITCHES.set(SWITCHES.get() + 1);
     builtin::use_session_types(learned());
 }
 

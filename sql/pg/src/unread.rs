@@ -133,7 +133,7 @@ fn is_computed(expr: &Expr) -> bool {
 }
 
 /// It gives another value each time, or a subquery of it does.
-fn is_volatile(expr: &Expr) -> bool {
+pub(crate) fn is_volatile(expr: &Expr) -> bool {
     let others = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::SubLink(link) => gives_others(&link.query).then_some(()),
         _ => None,

@@ -86,6 +86,20 @@ pub(crate) fn visit_mut(query: &mut Query, change: &mut impl FnMut(&mut Query)) 
     });
 }
 
+/// [`visit_mut`] up to the first error.
+pub(crate) fn try_visit_mut<E>(
+    query: &mut Query,
+    mut change: impl FnMut(&mut Query) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    visit_mut(query, &mut |query| {
+        if result.is_ok() {
+            result = change(query);
+        }
+    });
+    result
+}
+
 /// Every place of a statement that reads a relation.
 pub(crate) fn each_relation(query: &mut Query, change: &mut impl FnMut(&mut Relation)) {
     visit_mut(query, &mut |query| query.relations.iter_mut().for_each(&mut *change));

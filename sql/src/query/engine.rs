@@ -31,8 +31,8 @@ use datafusion::{
 use tokio::runtime::Handle;
 
 use super::{
-    binder::RowsPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot, scan::fragment, short_circuit,
-    values::ValuesPlanner,
+    binder::RowsPlanner, cte_scan::CteScanPlanner, lookup::LookupPlanner, ordered::OrderedPlanner, run::Slot,
+    scan::fragment, short_circuit, values::ValuesPlanner,
 };
 
 /// Partitions of a scan over several regions. More than the cores of a small node, since a partition mostly waits for stores.
@@ -243,6 +243,7 @@ pub async fn physical(plan: &LogicalPlan, ordered: bool, slot: &Slot) -> Result<
         Arc::new(LookupPlanner),
         Arc::new(OrderedPlanner),
         Arc::new(RowsPlanner),
+        Arc::new(CteScanPlanner::default()),
     ]);
     let guarded = short_circuit::rewrite(plan)?;
     fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(plan), &state).await?)

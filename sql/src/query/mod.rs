@@ -14,6 +14,7 @@
 
 pub mod binder;
 pub mod cluster;
+mod cte_scan;
 pub mod engine;
 pub mod estimate;
 mod expected;

@@ -634,7 +634,12 @@ impl Session {
             true => all.clone(),
             false => pending.catalog.searched().path.to_vec(),
         };
-        if makes && catalog::directory::words(sql).contains("pg_temp") && !schemas.contains(&schema) {
+        // The body of a function may name temporary tables.
+        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
+        if makes
+            && ((has_body && all.contains(&schema)) || catalog::directory::words(sql).contains("pg_temp"))
+            && !schemas.contains(&schema)
+        {
             schemas.push(schema.clone());
         }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");

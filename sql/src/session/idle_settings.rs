@@ -121,7 +121,7 @@ impl Idle {
 }
 
 /// `parse_bool`: also the beginnings of the words.
-fn switch(value: &str) -> Option<bool> {
+pub(super) fn switch(value: &str) -> Option<bool> {
     let lower = value.to_lowercase();
     let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
     match lower.as_str() {

@@ -216,6 +216,21 @@ impl Session {
         }
     }
 
+    /// Makes the session usable after one of its methods has panicked, and returns the statement's error (XX000).
+    ///
+    /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
+    pub fn recover_from_panic(&mut self) -> SqlError {
+        let explicit = self.in_block();
+        (self.active, self.copy_in) = (Active::Nothing, None);
+        self.leave_frames(0);
+        self.end_portals();
+        self.rollback();
+        if explicit {
+            self.transaction.state = transaction::State::Failed { explicit, kept: None };
+        }
+        SqlError::internal("internal error: the statement was ended, see the server's log")
+    }
+
     /// Whether a transaction is open.
     pub fn status(&self) -> TransactionStatus {
         self.transaction.status()

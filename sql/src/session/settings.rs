@@ -35,6 +35,8 @@ enum Kind {
     Free,
     /// One of these, in lower case.
     OneOf(&'static [&'static str]),
+    /// Only the default is implemented. Another value is 0A000.
+    DefaultOnly,
     /// Milliseconds, with an optional unit.
     Duration,
     /// A time zone.
@@ -120,6 +122,16 @@ const ROWS: &[Row] = &[
     row("tcp_keepalives_interval", "0", Kind::Free, false),
     row("tcp_keepalives_count", "0", Kind::Free, false),
     row("tcp_user_timeout", "0", Kind::Free, false),
+    row("default_with_oids", "off", Kind::DefaultOnly, false),
+    row("array_nulls", "on", Kind::DefaultOnly, false),
+    row("transform_null_equals", "off", Kind::DefaultOnly, false),
+    row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
+    row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
+    row("xmlbinary", "base64", Kind::DefaultOnly, false),
+    row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
+    row("lc_monetary", "C", Kind::DefaultOnly, false),
+    row("lc_numeric", "C", Kind::DefaultOnly, false),
+    row("lc_time", "C", Kind::DefaultOnly, false),
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COMPUTE_BY, "rows", Kind::OneOf(&["rows", "columns"]), false),
 ];
@@ -378,6 +390,8 @@ impl Settings {
         let idle =
             |idle: &'static Idle| (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str));
         let mut all: Vec<_> = rows.chain(idle_settings::all().iter().map(idle)).collect();
+        // PostgreSQL takes this setting from old dumps, and does not list it.
+        all.retain(|(name, _)| *name != "default_with_oids");
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
@@ -543,6 +557,13 @@ impl Settings {
                 ));
             }
             Kind::Free => value.to_owned(),
+            Kind::DefaultOnly => {
+                let is_same = |on| idle_settings::switch(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !idle_settings::switch(value).is_some_and(is_same) {
+                    return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
+                }
+                row.default.to_owned()
+            }
             Kind::OneOf(words) => {
                 let lower = value.to_lowercase();
                 if !words.contains(&lower.as_str()) {

@@ -302,7 +302,13 @@ impl Session {
         let committed = if matches!(self.transaction.state, State::Open(_)) {
             // The end of the transaction may bring back a role that sees more.
             let catalog = self.snapshot();
-            self.commit_said().boxed().await.map_err(|error| catalog.redacted(error))
+            match std::panic::AssertUnwindSafe(self.commit_said().boxed()).catch_unwind().await {
+                Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
+                Err(_) => {
+                    let message = "internal error during the commit: the transaction may or may not have happened";
+                    Err(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).fatal())
+                }
+            }
         } else {
             self.transaction.state = State::Idle;
             Ok(())

@@ -1,5 +1,19 @@
-//! Corrections of rupg, one file each.
+//! Corrections of rupg where it differs from PostgreSQL 15, one file each.
+//!
+//! rupg parses views, rules and function bodies by itself. So a correction that must precede analysis edits the text, through
+//! [`source`]. The other corrections change the analysed tree, or the values of a call.
 
+pub(crate) mod call_types;
+pub(crate) mod column_definitions;
+pub(crate) mod domain_checks;
+pub(crate) mod function_alias;
+pub(crate) mod group_keys;
 pub(crate) mod nested_domains;
+pub(crate) mod number_syntax;
 pub(crate) mod only;
+pub(crate) mod regex_locale;
+mod row_expansion;
+pub(crate) mod source;
+mod text_casts;
+pub(crate) mod volatile_keys;
 pub(crate) mod wait_policy;

@@ -57,7 +57,8 @@ pub(crate) fn restore_in_plpgsql<'q>(query: &'q Query, spi: &dyn Spi) -> Result<
     if !has_marks(query) {
         return Ok(Cow::Borrowed(query));
     }
-    restore(query.clone(), &running_statement(spi)?, &spi.catalog()).map(Cow::Owned)
+    let catalog = spi.env().catalog().ok_or_else(|| Error::internal("a function runs without a catalog"))?;
+    restore(query.clone(), &running_statement(spi)?, catalog).map(Cow::Owned)
 }
 
 /// The interpreter parses by itself and hands over only a plan. Its call stack quotes the statement, in the second line.

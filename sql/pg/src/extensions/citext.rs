@@ -6,7 +6,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{Extension, array, base_type::BaseType, invalid, number, text};
-use crate::parsed::not_yet;
+use crate::compat::regex_locale;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "citext",
@@ -65,6 +65,7 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
     let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
     let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
+    let arguments = regex_locale::arguments(row.oid, &arguments)?;
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
         Some(rows) => Ok(array(rows(&call, &arguments)?.into_iter().flatten())),
         None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),
@@ -75,9 +76,6 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
 fn regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut flags = text(arguments, flags_at).to_owned();
     if !flags.contains('c') {
-        if text(arguments, 1).chars().any(|letter| cases(letter).is_some()) {
-            return Err(not_yet(&format!("{name} of citext with letters beyond ASCII in the pattern")));
-        }
         flags.push('i');
     }
     let texts: Vec<&str> = (0..flags_at).map(|at| text(arguments, at)).chain([flags.as_str()]).collect();
@@ -89,19 +87,9 @@ fn upper_letter(letter: char) -> char {
     upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
 }
 
-/// Both cases of a letter beyond ASCII. The engine's regular expressions know the cases of ASCII alone.
-fn cases(letter: char) -> Option<(char, char)> {
-    Some((fold_letter(letter), upper_letter(letter))).filter(|(lower, upper)| !letter.is_ascii() && lower != upper)
-}
-
-/// A regular expression that matches exactly this text, in any case with the flag `i`.
+/// A regular expression that matches exactly this text.
 fn literal(text: &str) -> String {
-    let letter = |letter: char| match cases(letter) {
-        Some((lower, upper)) => format!("[{lower}{upper}]"),
-        None if letter.is_ascii_punctuation() => format!("\\{letter}"),
-        None => letter.to_string(),
-    };
-    text.chars().map(letter).collect()
+    format!("***={text}")
 }
 
 fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     codec::{TableCodec, locator},
     memory,
-    query::{engine, scan::RegionTable},
+    query::{cte_scan::CteScan, engine, scan::RegionTable},
 };
 
 impl Binder<'_> {
@@ -140,6 +140,13 @@ impl Binder<'_> {
 
     fn relation(&mut self, relation: &Relation) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
         if let Some(subquery) = &relation.subquery {
+            self.context.statement.recall_functions();
+            if relation.lateral && pg::tree::reads_outer(subquery) && pg::tree::gives_others(subquery) {
+                return Err(refused("a volatile LATERAL subquery"));
+            }
+            if let Some(cte) = relation.cte.as_ref().filter(|cte| self.unrepeatable.contains(&cte.name)) {
+                return self.cte_scan(&cte.name, subquery);
+            }
             let source = self.query_in_from(subquery)?;
             // The same type may be held in another way than the columns' other uses want.
             let plan = LogicalPlanBuilder::from(source.plan);
@@ -153,6 +160,20 @@ impl Binder<'_> {
             return self.made(relation, function);
         }
         Err(refused("such a relation"))
+    }
+
+    /// A reader of a WITH query that runs once.
+    fn cte_scan(&mut self, name: &str, query: &Query) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
+        if pg::tree::reads_outer(query) {
+            return Err(refused("a correlated WITH query with several readers"));
+        }
+        let number = self.ctes.iter().position(|known| known.0 == name && known.1 == *query).unwrap_or_else(|| {
+            self.ctes.push((name.to_owned(), query.clone()));
+            self.ctes.len() - 1
+        });
+        let source = self.query_in_from(query)?;
+        // DataFusion would push a reader's condition without columns into the shared rows.
+        Ok((barrier(CteScan::plan(number, source.plan).into())?, source.columns))
     }
 
     /// A write gets only exact locators here. The row engine checks that hashed ones differ.

@@ -50,7 +50,10 @@ pub use rows::RowsPlanner;
 pub use summand::Summand;
 pub use write::{New, write};
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -104,7 +107,7 @@ pub struct Surroundings<'a> {
 
 /// Binds a query, of the tree of one run. Its columns are those of the statement.
 pub fn query(context: &Surroundings<'_>, tree: &Query) -> SqlResult<Plan> {
-    let mut binder = Binder::new(context);
+    let mut binder = Binder::new(context, tree);
     binder.may_lock = true;
     let Bound { plan, columns } = binder.query(tree)?;
     let modifiers = tree.targets.iter().filter(|target| !target.junk).map(|target| target.expr.typmod);
@@ -233,6 +236,10 @@ struct Binder<'a> {
     /// The outermost query may lock rows: it is run by somebody who does so.
     may_lock: bool,
     locks: Option<RowLocks>,
+    /// The names of the WITH queries that must run once.
+    unrepeatable: BTreeSet<String>,
+    /// Those that have a reader so far. The position is the number of their scans.
+    ctes: Vec<(String, Query)>,
 }
 
 /// What the expressions of a query can read.
@@ -264,7 +271,7 @@ struct Bound {
 }
 
 impl<'a> Binder<'a> {
-    fn new(context: &'a Surroundings<'a>) -> Self {
+    fn new(context: &'a Surroundings<'a>, tree: &Query) -> Self {
         Binder {
             context,
             levels: Vec::new(),
@@ -273,6 +280,8 @@ impl<'a> Binder<'a> {
             sub: Vec::new(),
             may_lock: false,
             locks: None,
+            unrepeatable: pg::tree::unrepeatable_ctes(tree),
+            ctes: Vec::new(),
         }
     }
 
@@ -368,10 +377,8 @@ impl<'a> Binder<'a> {
                 None => return self.by_rows(query, plan),
             };
         }
-        // The hidden keys of groups and windows, which come last, must not count for DISTINCT.
-        let width = query.targets.iter().take_while(|target| query.distinct.is_empty() || !target.junk).count();
         let mut targets =
-            query.targets[..width].iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
+            query.targets.iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
         let mut marked = Vec::new();
         if locks {
             let visible = query.targets.iter().filter(|target| !target.junk).count();
@@ -381,7 +388,8 @@ impl<'a> Binder<'a> {
         }
         let (mut plan, mut columns) = self.projected(plan, targets)?;
         if !query.distinct.is_empty() {
-            (plan, columns) = self.distinct(plan, columns)?;
+            let is_key = |at| query.distinct.iter().any(|item| item.target == at);
+            (plan, columns) = self.distinct_with(plan, columns, is_key, Vec::new())?;
         }
         let (skip, fetch) = limits(query)?;
         plan = self.sorted(query, plan, &columns)?;
@@ -391,7 +399,7 @@ impl<'a> Binder<'a> {
         } else if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(planned)?;
         }
-        let keys = columns.split_off(width);
+        let keys = columns.split_off(query.targets.len());
         let shown = query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column);
         let columns: Vec<Held> = shown.chain(keys).collect();
         // What is sorted by and not shown goes; the order stays.

@@ -74,7 +74,7 @@ impl Binder<'_> {
                 let (first, last) = (self.name("side"), self.name("side"));
                 // false is less than true.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
-                let (rows, columns) = self.distinct_with(rows, columns, calls)?;
+                let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
                 let condition = match kind {
                     SetKind::Except => datafusion::logical_expr::not(column(&last)),
                     _ => column(&last).and(datafusion::logical_expr::not(column(&first))),
@@ -91,20 +91,23 @@ impl Binder<'_> {
         plan: LogicalPlanBuilder,
         columns: Vec<Held>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
-        self.distinct_with(plan, columns, Vec::new())
+        self.distinct_with(plan, columns, |_| true, Vec::new())
     }
 
-    /// The same, with aggregates over the rows that are one.
-    fn distinct_with(
+    /// The same by the columns at the positions that `is_key` accepts, with aggregates over the rows that are one.
+    pub(super) fn distinct_with(
         &mut self,
         plan: LogicalPlanBuilder,
         columns: Vec<Held>,
+        is_key: impl Fn(usize) -> bool,
         mut calls: Vec<Df>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
         let (mut keys, mut out) = (Vec::new(), Vec::new());
-        for held in columns {
+        for (at, held) in columns.into_iter().enumerate() {
             let name = self.name_for(&held.expr);
-            if held.is_its_key() {
+            if !is_key(at) {
+                calls.push(first_value(held.expr, Vec::new()).alias(&name));
+            } else if held.is_its_key() {
                 keys.push(group_key(&held, &plan).alias(&name));
             } else {
                 // Equal values may look different: the first of them stands for all.

@@ -32,7 +32,7 @@ pub fn write(context: &Surroundings<'_>, tree: &Query, table: &Table, new: New<'
     {
         return Err(refused("such a write"));
     }
-    let mut binder = Binder::new(context);
+    let mut binder = Binder::new(context, tree);
     let bound = binder.within(Level::default(), |binder| {
         let mut plan = binder.from(tree)?;
         if let Some(filter) = &tree.filter {

@@ -178,6 +178,8 @@ fn wanted(node: &LogicalPlan, expr: &Expr, numbers: &mut Numbers) -> Result<Opti
     let mut bound = binding.plan(subquery.subquery.as_ref().clone(), &mut Vec::new())?;
     let Binding { mut outer, deep, .. } = binding;
     let left_alone = match question {
+        // A join would run the subquery once for all rows.
+        _ if !outer.is_empty() && super::is_volatile(&bound)? => false,
         Question::Value => {
             let free = outer.is_empty() && !mentions_outer(&bound)?;
             free || (!outer.is_empty() && !deep && is_joinable(node, expr, subquery, question, numbers)?)

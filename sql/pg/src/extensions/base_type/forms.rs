@@ -48,6 +48,7 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
 /// The input function of any type.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     if !needs_own_input(of, session) {
+        crate::compat::number_syntax::check_input(of, text, session)?;
         return rupg_func::input(of, text, type_mod, session);
     }
     let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
@@ -69,7 +70,7 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
 }
 
 /// The fields of a composite type; none for another type.
-fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
+pub(crate) fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
     let row = rupg_analyze::types::row(rupg_func::base_type(of));
     let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
     relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
@@ -84,7 +85,7 @@ fn needs_own_input(of: u32, session: &dyn Session) -> bool {
 }
 
 /// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
-fn split_row(text: &str) -> Option<Vec<Option<String>>> {
+pub(crate) fn split_row(text: &str) -> Option<Vec<Option<String>>> {
     let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
     let (mut fields, mut is_quoted) = (vec![None::<String>], false);
     loop {

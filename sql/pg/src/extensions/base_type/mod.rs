@@ -96,7 +96,7 @@ fn element(oid: u32) -> Option<u32> {
 }
 
 /// The same as [`below`], for a type or for the elements of an array type.
-fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
+pub(crate) fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
     object_of(oid)?;
     below(element(oid).unwrap_or(oid))
 }

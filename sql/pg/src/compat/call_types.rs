@@ -1,0 +1,160 @@
+//! The types of one call of a user's function (manual, 38.2.5 and 38.5).
+//!
+//! rupg leaves the default of a polymorphic parameter without a type, and mixes up the two polymorphic families in OUT parameters.
+//! It returns rows without their field names and type modifiers, and checks no row of type `record`.
+
+use std::sync::Arc;
+
+use rupg_analyze::{Context, Env, resolve_polymorphic, types};
+use rupg_catalog::Function;
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_types::{Record, Value, oid};
+
+use super::column_definitions::{self, Field};
+use crate::oids::SQL;
+
+/// The arguments of a polymorphic function, each with its resolved type. `None` if they need no change.
+pub(crate) fn arguments(
+    function: &Function,
+    given: &[u32],
+    values: &[Value],
+    session: &(impl Env + Session),
+) -> Result<Option<(Vec<u32>, Vec<Value>)>> {
+    if function.nargdefaults == 0 || !function.argtypes.iter().any(|of| types::is_polymorphic(*of)) {
+        return Ok(None);
+    }
+    let given = Vec::from_iter(given.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
+    let mut resolved = function.argtypes.clone();
+    resolve_polymorphic(&given, &mut resolved, oid::VOID)?;
+    let mut values = values.to_vec();
+    for ((value, from), to) in values.iter_mut().zip(given).zip(&mut resolved) {
+        match &*value {
+            _ if *to == oid::RECORD => *to = from,
+            Value::Text(text) if from == oid::UNKNOWN => *value = session.input(*to, text, -1)?,
+            _ if from == *to || value.is_null() => {}
+            _ => cast([value], from, (*to, -1), session)?,
+        }
+    }
+    Ok(Some((resolved, values)))
+}
+
+/// `pg_proc.proallargtypes`, with the output parameters resolved for arguments of the types `inputs`.
+pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
+    let resolved = |(of, mode): (&u32, &u8)| match types::is_polymorphic(*of) && is_output(*mode) {
+        true => resolve_polymorphic(inputs, &mut function.argtypes.clone(), *of),
+        false => Ok(*of),
+    };
+    function.allargtypes.iter().zip(&function.argmodes).map(resolved).collect()
+}
+
+fn is_output(mode: u8) -> bool {
+    matches!(mode, b'o' | b'b' | b't')
+}
+
+/// The fields of a function's rows, from its composite result type or its output parameters.
+fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &dyn Env) -> Result<Option<Vec<Field>>> {
+    if result != oid::RECORD {
+        let fields = types::is_complex(result).then(|| rupg_analyze::row_type_fields(env, result)).flatten();
+        return Ok(
+            fields.map(|all| all.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect())
+        );
+    }
+    let outputs =
+        parameters(function, inputs)?.into_iter().enumerate().filter(|(at, _)| is_output(function.argmodes[*at]));
+    let fields = Vec::from_iter(outputs.enumerate().map(|(number, (at, oid))| {
+        let name = function.argnames.get(at).filter(|name| !name.is_empty()).cloned();
+        Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid, type_mod: -1 }
+    }));
+    Ok((fields.len() > 1).then_some(fields))
+}
+
+/// Brings the values of a call to its result type, or to its column definition `list`.
+///
+/// A function in SQL casts each column by assignment (42P13 without such a cast). PL/pgSQL must return the types themselves (42804).
+pub(crate) fn coerce_results(
+    values: &mut [Value],
+    function: &Function,
+    call: (&[u32], u32),
+    list: Option<Vec<Field>>,
+    session: &(impl Env + Session),
+) -> Result<()> {
+    // rupg takes the result of such a call for the only column.
+    let is_bare = !function.retset && list.as_ref().is_some_and(|list| list.len() == 1);
+    if function.lang != SQL && values.iter().any(Value::is_null) && types::base(call.1) != call.1 {
+        rupg_exec::check_input(call.1, &Value::Null, session)?;
+    }
+    let Some(fields) = declared_fields(function, call, session)?.or(list) else { return Ok(()) };
+    let mut rows: Vec<&mut Record> = values
+        .iter_mut()
+        .filter_map(|value| if let Value::Record(row) = value { Some(&mut **row) } else { None })
+        .collect();
+    let names: Option<Arc<[String]>> =
+        (call.1 == oid::RECORD).then(|| fields.iter().map(|it| it.name.clone()).collect());
+    for alike in rows.chunk_by_mut(|a, b| a.types == b.types) {
+        let returned = alike[0].types.clone();
+        if function.lang == SQL {
+            check_castable(&returned, &fields)
+        } else {
+            check_equal(&returned, &fields, function)
+        }?;
+        for (at, (from, field)) in returned.into_iter().zip(&fields).enumerate() {
+            if field.oid != oid::RECORD && (from != field.oid || field.type_mod >= 0) {
+                let column = alike.iter_mut().filter_map(|row| row.values.get_mut(at));
+                cast(column, from, (field.oid, field.type_mod), session)?;
+                alike.iter_mut().for_each(|row| row.types[at] = field.oid);
+            }
+        }
+        alike.iter_mut().filter(|_| names.is_some()).for_each(|row| row.names.clone_from(&names));
+    }
+    if let (true, [Value::Record(row)]) = (is_bare, &mut *values) {
+        values[0] = row.values.pop().unwrap_or(Value::Null);
+    }
+    Ok(())
+}
+
+fn cast<'v>(
+    values: impl IntoIterator<Item = &'v mut Value>,
+    from: u32,
+    (to, type_mod): (u32, i32),
+    session: &(impl Env + Session),
+) -> Result<()> {
+    let plan = rupg_exec::prepare(rupg_analyze::plpgsql_cast(session, (from, -1), to, type_mod)?, session)?;
+    for value in values {
+        let rows = plan.run_unchecked(std::slice::from_ref(value), session)?;
+        *value = rows.into_iter().flatten().next().unwrap_or(Value::Null);
+    }
+    Ok(())
+}
+
+fn check_castable(returned: &[u32], fields: &[Field]) -> Result<()> {
+    let has_no_cast =
+        |(of, field): (&u32, &Field)| !rupg_analyze::can_coerce(&[*of], &[field.oid], Context::Assignment);
+    let detail = if returned.len() != fields.len() {
+        format!("Final statement returns too {} columns.", if returned.len() < fields.len() { "few" } else { "many" })
+    } else if let Some(at) = returned.iter().zip(fields).position(has_no_cast) {
+        let [of, expected] = [returned[at], fields[at].oid].map(types::name);
+        format!("Final statement returns {of} instead of {expected} at column {}.", at + 1)
+    } else {
+        return Ok(());
+    };
+    let message = "return type mismatch in function declared to return record";
+    Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_detail(detail))
+}
+
+fn check_equal(returned: &[u32], fields: &[Field], function: &Function) -> Result<()> {
+    let detail = if returned.len() != fields.len() {
+        let (count, expected) = (returned.len(), fields.len());
+        format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
+    } else if let Some(at) = column_definitions::mismatch(returned, fields) {
+        let [of, expected] = [returned[at], fields[at].oid].map(types::name);
+        format!("Returned type {of} does not match expected type {expected} in column {}.", at + 1)
+    } else {
+        return Ok(());
+    };
+    let message = match function.retset {
+        true => "structure of query does not match function result type",
+        false => "returned record type does not match expected record type",
+    };
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
+}

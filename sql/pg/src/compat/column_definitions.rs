@@ -1,0 +1,80 @@
+//! The column definition list of a function in FROM: `f() AS t (a int, b text)`.
+//!
+//! rupg does not tell the function about the list, and reads any row as if it had those types. So the list becomes a last argument.
+
+use rupg_analyze::{Expr, ExprKind, Relation, types};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Record, Value, oid};
+
+use crate::extensions::base_type;
+
+/// A column of a function's result.
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    pub name: String,
+    pub oid: u32,
+    pub type_mod: i32,
+}
+
+/// Adds the argument to the calls of a relation whose function `takes_list`.
+pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) -> Result<()> {
+    let Some(function) = &mut relation.function else { return Ok(()) };
+    let mut rest = relation.columns.as_slice();
+    for ((call, width), has_list) in function.calls.iter_mut().zip(&function.coldefs) {
+        let (columns, others) = rest.split_at((*width).min(rest.len()));
+        rest = others;
+        let func = match &mut call.kind {
+            _ if !has_list => continue,
+            ExprKind::Func(func) if takes_list(func.oid) => func,
+            _ => return Err(crate::parsed::not_yet("a column definition list for this function")),
+        };
+        let list = Record {
+            types: columns.iter().flat_map(|_| [oid::OID, oid::INT4]).collect(),
+            values: columns.iter().flat_map(|column| [Value::Oid(column.ty), Value::Int4(column.typmod)]).collect(),
+            names: Some(columns.iter().flat_map(|column| [column.name.clone(), String::new()]).collect()),
+        };
+        func.args = rupg_analyze::expand_arguments(func)?.into_owned();
+        func.args.push(Expr::new(ExprKind::Const(Value::Record(Box::new(list))), oid::RECORD));
+    }
+    Ok(())
+}
+
+/// The list that [`attach`] has added to the arguments of a call.
+pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> {
+    let (Value::Record(list), declared) = arguments.split_last()? else { return None };
+    builtin::proc_by_oid(function).filter(|row| row.argtypes.len() == declared.len())?;
+    let field = |(name, kind): (&[String], &[Value])| match (name, kind) {
+        ([name, _], [Value::Oid(oid), Value::Int4(type_mod)]) => {
+            Some(Field { name: name.clone(), oid: *oid, type_mod: *type_mod })
+        }
+        _ => None,
+    };
+    list.names.as_deref()?.chunks(2).zip(list.values.chunks(2)).map(field).collect()
+}
+
+/// The position of the first field that has another type. rupg calls some expressions over `citext` text.
+pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
+    let plain = |of: u32| match base_type::within(of) {
+        Some((_, base)) if base.is_text && types::element(of) == 0 => oid::TEXT,
+        Some((_, base)) if base.is_text => oid::TEXT_ARRAY,
+        _ => of,
+    };
+    returned.iter().zip(expected).position(|(of, field)| *of != field.oid && plain(*of) != plain(field.oid))
+}
+
+/// 42804 unless a row with fields of the types `returned` fits the list.
+pub(crate) fn check(returned: &[u32], list: &[Field]) -> Result<()> {
+    let fits = |(of, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*of, field.oid);
+    let detail = if returned.len() != list.len() {
+        let plural = if returned.len() == 1 { "" } else { "s" };
+        format!("Returned row contains {} attribute{plural}, but query expects {}.", returned.len(), list.len())
+    } else if let Some(at) = mismatch(returned, list).filter(|_| !returned.iter().zip(list).all(fits)) {
+        let [of, expected] = [returned[at], list[at].oid].map(types::name);
+        format!("Returned type {of} at ordinal position {}, but query expects {expected}.", at + 1)
+    } else {
+        return Ok(());
+    };
+    let message = "function return row and query-specified return row do not match";
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
+}

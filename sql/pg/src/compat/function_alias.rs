@@ -1,0 +1,53 @@
+//! The alias of a function in FROM means the function's value, unless that is a row (manual, 7.2.1.4). rupg makes a row of one field
+//! when the column has another name than the alias.
+//!
+//! ```text
+//!   SELECT e FROM jsonb_array_elements(j) e      →      SELECT e.value AS e FROM jsonb_array_elements(j) e
+//! ```
+
+use rupg_analyze::{Expr, ExprKind, Query, Relation, Var, types};
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{ColumnRef, Node};
+use rupg_types::oid;
+
+use super::source::{
+    scope::Scope,
+    text::{Edits, Tokens},
+};
+
+/// Names the column where `alias` or `alias.*` stands for one value.
+pub(super) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+    let (name, length) = match &reference.fields[..] {
+        [Some(Node::String(name))] => (name, 1),
+        [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),
+        _ => return,
+    };
+    // A column of any query level comes before a relation of the same name.
+    if let Some(column) = scope.relation(name).and_then(|item| scope.scalar_column(item))
+        && (length > 1 || (column != **name && !scope.has_column(name)))
+        && let Some(at) = tokens.at(reference.location)
+    {
+        let qualified = format!("{}.{} ", tokens.word(at), rupg_func::quote_identifier(&column));
+        edits.replace(tokens.span(at..at + length), qualified);
+        reference.fields.splice(1.., [Some(Node::String(column.into()))]);
+    }
+}
+
+/// 0A000 for such an alias that was left in one query level, because the function's type was unknown before analysis.
+pub(crate) fn check(query: &Query) -> Result<()> {
+    for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| is_scalar(relation)) {
+        let mut whole_row = |expr: &Expr, levels_up| {
+            (expr.kind == ExprKind::Var(Var { relation: at, attnum: 0, levels_up })).then_some(())
+        };
+        if query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut whole_row).is_some()) {
+            let message = format!("the alias \"{}\" as the value of this function is not supported yet", relation.name);
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Name the function's column."));
+        }
+    }
+    Ok(())
+}
+
+fn is_scalar(relation: &Relation) -> bool {
+    let Some([(call, _)]) = relation.function.as_ref().map(|function| &function.calls[..]) else { return false };
+    relation.columns.len() == 1 && call.ty != oid::RECORD && !types::is_complex(call.ty)
+}

@@ -1,0 +1,105 @@
+//! `row.*` in VALUES stands for the row's fields (manual, 8.16.5). rupg takes it as one value. It also cannot expand a record
+//! variable, or an argument of a function in SQL.
+//!
+//! ```text
+//!   VALUES (DEFAULT, NEW.*)            →   VALUES (DEFAULT, NEW.a, NEW.b)      the fields are known
+//!   INSERT INTO t VALUES (1, $1.*)     →   INSERT INTO t SELECT 1, $1.*        only the analyser knows them
+//! ```
+//!
+//! Any other form is written so that the analyser answers 0A000, `row expansion via "*" is not supported here`.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use rupg_sql::nodes::{ColumnRef, List, Node};
+
+use super::source::{
+    scope::{Columns, Scope, is_star},
+    text::{Edits, Tokens},
+};
+use crate::walk::each_node;
+
+/// The tokens of each item of each row.
+type RowTokens = Vec<Vec<Range<usize>>>;
+
+/// Expands `variable.*` in a select list or in `ROW()`.
+pub(super) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+    if let [Some(Node::String(name)), _] = &star.fields[..]
+        && let Some(variable) = scope.variable(name).filter(|variable| !variable.is_expandable)
+        && let Some(at) = tokens.at(star.location)
+    {
+        expand(at..at + 3, &variable.columns, tokens, edits);
+    }
+}
+
+/// Expands the stars in the rows of one VALUES. `is_inserted`: the rows are the source of an INSERT.
+pub(super) fn expand_values(
+    rows: &mut [List],
+    is_inserted: bool,
+    scope: &Scope<'_>,
+    tokens: &Tokens<'_>,
+    edits: &mut Edits,
+) {
+    let Some((keyword, places)) = locate(rows, tokens) else { return };
+    let items = rows.iter().flatten().flatten();
+    let stars = items.clone().zip(places.into_iter().flatten()).filter(|(item, _)| is_star(item));
+    let stars = Vec::from_iter(stars.map(|(star, place)| (place, scope.expansion(star))));
+    let can_select = is_inserted && rows.len() == 1 && !items.clone().any(|item| matches!(item, Node::SetToDefault(_)));
+    if can_select && !stars.iter().all(|(_, columns)| are_nameable(columns)) {
+        for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.until(keyword + 2, &[]), " ")] {
+            edits.replace(tokens.span(at..at + 1), text.to_owned());
+        }
+    } else {
+        stars.into_iter().for_each(|(place, columns)| expand(place, &columns, tokens, edits));
+    }
+}
+
+/// All columns are known, and their names differ.
+fn are_nameable(columns: &Columns) -> bool {
+    !columns.is_empty() && BTreeSet::from_iter(columns.iter().flatten()).len() == columns.len()
+}
+
+fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mut Edits) {
+    let brackets = star.clone().rev().take_while(|at| tokens.word(*at) == ")").count();
+    let row = &tokens.text[tokens.span(star.start + brackets..star.end - brackets - 2)];
+    let fields = columns.iter().flatten().map(|name| format!("{row}.{} ", rupg_func::quote_identifier(name)));
+    let text = if are_nameable(columns) { Vec::from_iter(fields).join(", ") } else { format!("coalesce(({row}).*)") };
+    edits.replace(tokens.span(star), text);
+}
+
+/// The keyword and the items of a VALUES that has a star. The parse tree has a location for neither.
+fn locate(rows: &mut [List], tokens: &Tokens<'_>) -> Option<(usize, RowTokens)> {
+    let mut inside = None;
+    each_node(rows.iter_mut().flatten().flatten().find(|item| is_star(item))?, &mut |node| {
+        let location = match node {
+            Node::ColumnRef(it) => it.location,
+            Node::ParamRef(it) => it.location,
+            Node::FuncCall(it) => it.location,
+            Node::A_Const(it) => it.location,
+            Node::SubLink(it) => it.location,
+            _ => return,
+        };
+        inside = inside.or(tokens.at(location));
+    });
+    let inside = inside?;
+    let keywords = (0..inside).rev().filter(|at| tokens.word(*at).eq_ignore_ascii_case("values"));
+    keywords.map(|keyword| (keyword, split_rows(keyword, tokens))).find(|(_, places)| {
+        places.iter().flatten().any(|item| item.contains(&inside))
+            && places.iter().map(Vec::len).eq(rows.iter().map(Vec::len))
+    })
+}
+
+fn split_rows(keyword: usize, tokens: &Tokens<'_>) -> RowTokens {
+    let (mut rows, mut at) = (Vec::new(), keyword);
+    while (at == keyword || tokens.word(at) == ",") && tokens.word(at + 1) == "(" {
+        let mut row = Vec::new();
+        at += 1;
+        while tokens.is(at, &["(", ","]) {
+            let start = at + 1;
+            at = tokens.until(start, &[","]);
+            row.push(start..at);
+        }
+        rows.push(row);
+        at += 1;
+    }
+    rows
+}

@@ -1,0 +1,216 @@
+//! Applies the corrections that edit source text: one walk over the parse tree, which tracks the visible names.
+//!
+//! The edited text means in PostgreSQL what the original means, and needs no further correction.
+
+pub(crate) mod plpgsql;
+pub(crate) mod scope;
+pub(crate) mod text;
+
+use std::mem::take;
+
+use rupg_analyze::{Env, figure_colname};
+use rupg_catalog::Function;
+use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
+
+use self::{
+    scope::{RowVariable, Scope, is_star, strings},
+    text::{Edits, Tokens},
+};
+use super::{function_alias, row_expansion, text_casts};
+use crate::{lists::children, walk::each_node};
+
+/// The statements that a definition contains; any other statement itself.
+fn queries(statement: &mut Node) -> Vec<&mut Node> {
+    match statement {
+        Node::ViewStmt(view) => view.query.iter_mut().collect(),
+        Node::CreateTableAsStmt(table) => table.query.iter_mut().collect(),
+        Node::RuleStmt(rule) => rule.actions.iter_mut().flatten().chain(&mut rule.whereClause).collect(),
+        Node::CreateFunctionStmt(function) => function.sql_body.iter_mut().collect(),
+        other => vec![other],
+    }
+}
+
+/// The statement has a function in FROM, or a `*` in VALUES. Without them only variables need a correction.
+pub(crate) fn has_candidates(statement: &mut Node) -> bool {
+    let mut found = false;
+    for query in queries(statement) {
+        each_node(query, &mut |node| {
+            found |= match node {
+                Node::List(row) => row.iter().flatten().any(is_star),
+                Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
+                other => matches!(other, Node::RangeFunction(_)),
+            };
+        });
+    }
+    found
+}
+
+/// The corrections of a statement that was parsed from `text`.
+pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
+    if let Node::RuleStmt(rule) = &statement
+        && let Some(table) = &rule.relation
+    {
+        let columns = scope.columns(&Node::RangeVar(table.clone()));
+        let row = |name: &str| RowVariable { name: name.to_owned(), columns: columns.clone(), is_expandable: true };
+        scope.variables.extend(["new", "old"].map(row));
+    }
+    let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default() };
+    queries(&mut statement).into_iter().for_each(|query| walk.node(query));
+    walk.edits
+}
+
+/// The corrections of all statements of a text. A syntax error is left to the code that runs the text.
+pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
+    let mut all = Edits::default();
+    text_casts::mark(text, scope.env, &mut all);
+    for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
+        if let Some(Node::RawStmt(raw)) = statement
+            && let Some(mut statement) = raw.stmt
+            && (has_candidates(&mut statement) || scope.variables.iter().any(|row| !row.is_expandable))
+        {
+            all.include(0, edits(text, statement, scope.clone()));
+        }
+    }
+    all
+}
+
+/// The corrected string body of a function in SQL; `None` if it needs no correction.
+pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
+    let mut scope = Scope::new(env, &function.argtypes);
+    let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
+    for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
+        scope.declare(&function.argnames[at], *of, false);
+    }
+    script_edits(&function.src, &scope).apply(&function.src)
+}
+
+/// The state of the walk, which consumes parts of its tree.
+struct Walk<'a> {
+    tokens: Tokens<'a>,
+    scope: Scope<'a>,
+    edits: Edits,
+}
+
+impl Walk<'_> {
+    fn node(&mut self, node: &mut Node) {
+        let (items, queries) = (self.scope.items.len(), self.scope.queries.len());
+        match node {
+            Node::ColumnRef(name) => return function_alias::correct(name, &self.scope, &self.tokens, &mut self.edits),
+            Node::SelectStmt(select) => return self.select(select, false),
+            Node::ResTarget(target) => return self.target(target),
+            Node::RowExpr(row) => return row.args.iter_mut().flatten().for_each(|field| self.list_item(field)),
+            Node::InsertStmt(insert) => {
+                self.with(insert.withClause.take());
+                if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
+                    self.select(&mut source, true);
+                }
+                self.write(None, insert.relation.take(), List::new());
+            }
+            Node::UpdateStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.fromClause)),
+            Node::DeleteStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.usingClause)),
+            Node::MergeStmt(it) => self.write(it.withClause.take(), it.relation.take(), vec![it.sourceRelation.take()]),
+            Node::MergeWhenClause(clause) => self.values(vec![take(&mut clause.values)], false),
+            _ => {}
+        }
+        self.children(node);
+        self.scope.items.truncate(items);
+        self.scope.queries.truncate(queries);
+    }
+
+    fn children(&mut self, node: &mut Node) {
+        let mut inner = Vec::new();
+        children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.node(inner));
+    }
+
+    fn write(&mut self, with: Option<Box<WithClause>>, table: Option<Box<RangeVar>>, from: List) {
+        self.with(with);
+        let level = self.scope.items.len();
+        from.into_iter().chain([table.map(Node::RangeVar)]).flatten().for_each(|item| self.item(item, level));
+    }
+
+    fn with(&mut self, clause: Option<Box<WithClause>>) {
+        let Some(clause) = clause else { return };
+        for query in clause.ctes {
+            let Some(Node::CommonTableExpr(mut query)) = query else { continue };
+            let mut visible = Some(CommonTableExpr::clone(&query));
+            self.scope.queries.extend(visible.take_if(|_| clause.recursive));
+            query.ctequery.iter_mut().for_each(|query| self.node(query));
+            self.scope.queries.extend(visible);
+        }
+    }
+
+    /// Walks a FROM item and makes it visible. The items of its own query begin at `level`.
+    fn item(&mut self, mut item: Node, level: usize) {
+        let (visible, before) = (item.clone(), self.scope.items.len());
+        if let Node::JoinExpr(join) = &mut item {
+            [join.larg.take(), join.rarg.take()].into_iter().flatten().for_each(|side| self.item(side, level));
+        }
+        let is_isolated = matches!(&item, Node::RangeSubselect(query) if !query.lateral);
+        let hidden = if is_isolated { self.scope.items.split_off(level) } else { Vec::new() };
+        self.children(&mut item);
+        self.scope.items.extend(hidden);
+        self.scope.items.truncate(before);
+        self.scope.items.push(visible);
+    }
+
+    fn select(&mut self, select: &mut SelectStmt, is_inserted: bool) {
+        let (level, queries) = (self.scope.items.len(), self.scope.queries.len());
+        self.with(select.withClause.take());
+        select.larg.iter_mut().chain(&mut select.rarg).for_each(|side| self.select(side, false));
+        take(&mut select.fromClause).into_iter().flatten().for_each(|item| self.item(item, level));
+        let row = |row| if let Some(Node::List(row)) = row { Some(row) } else { None };
+        self.values(take(&mut select.valuesLists).into_iter().filter_map(row).collect(), is_inserted);
+        let lists = select.targetList.iter_mut().chain(&mut select.windowClause);
+        let clauses =
+            [&mut select.whereClause, &mut select.havingClause, &mut select.limitCount, &mut select.limitOffset];
+        lists.chain(clauses).flatten().for_each(|part| self.node(part));
+        let keys = select.sortClause.iter_mut().chain(&mut select.groupClause).chain(&mut select.distinctClause);
+        keys.flatten().for_each(|key| self.key(key, &select.targetList));
+        self.scope.items.truncate(level);
+        self.scope.queries.truncate(queries);
+    }
+
+    /// An item of ORDER BY, GROUP BY or DISTINCT ON. A bare name there may mean an output column.
+    fn key(&mut self, key: &mut Node, targets: &List) {
+        let is_output = |name: &str| {
+            targets.iter().any(|it| matches!(it, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)))
+        };
+        match key {
+            Node::SortBy(item) => item.node.iter_mut().for_each(|key| self.key(key, targets)),
+            Node::GroupingSet(set) => set.content.iter_mut().flatten().for_each(|key| self.key(key, targets)),
+            Node::ColumnRef(name) if name.fields.len() == 1 && strings(&name.fields).any(is_output) => {}
+            other => self.node(other),
+        }
+    }
+
+    /// An output column keeps its name.
+    fn target(&mut self, target: &mut ResTarget) {
+        let name = figure_colname(target.val.as_ref());
+        target.val.iter_mut().for_each(|value| self.list_item(value));
+        if target.name.is_none()
+            && !target.val.as_ref().is_some_and(is_star)
+            && figure_colname(target.val.as_ref()) != name
+            && let Some(start) = self.tokens.at(target.location)
+        {
+            let alias = format!(" AS {} ", rupg_func::quote_identifier(&name));
+            self.edits.append(&self.tokens, self.tokens.target_end(start) - 1, alias);
+        }
+        target.name.get_or_insert_with(|| name.into());
+    }
+
+    /// An item of a list in which `*` expands.
+    fn list_item(&mut self, item: &mut Node) {
+        match &*item {
+            Node::ColumnRef(name) if is_star(item) => {
+                row_expansion::expand_variable(name, &self.scope, &self.tokens, &mut self.edits);
+            }
+            _ => self.node(item),
+        }
+    }
+
+    fn values(&mut self, mut rows: Vec<List>, is_inserted: bool) {
+        row_expansion::expand_values(&mut rows, is_inserted, &self.scope, &self.tokens, &mut self.edits);
+        rows.iter_mut().flatten().flatten().for_each(|item| self.list_item(item));
+    }
+}

@@ -1,0 +1,286 @@
+//! The relations and column names that an expression can see, derived from the parse tree and the catalog.
+//!
+//! The analyser cannot be asked in general: it fails on the uncorrected statement, and it needs the variables of PL/pgSQL.
+
+use rupg_analyze::{Env, Params, Target, figure_colname, types};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeFunction, RangeVar, ResTarget, SelectStmt, WithClause};
+use rupg_types::oid;
+
+/// Column names in order. `None` stands for any number of unknown columns.
+pub(crate) type Columns = Vec<Option<String>>;
+
+/// A row that a function or a rule provides: an argument, a record variable, NEW or OLD.
+#[derive(Clone)]
+pub(crate) struct RowVariable {
+    pub name: String,
+    pub columns: Columns,
+    /// rupg expands `name.*` in select lists and in `ROW()` by itself.
+    pub is_expandable: bool,
+}
+
+/// The names at one place of a statement. Inner query levels come last in each list.
+#[derive(Clone)]
+pub(crate) struct Scope<'a> {
+    pub env: &'a dyn Env,
+    /// The types of `$1`, `$2` and so on, where they are known.
+    pub parameters: &'a [u32],
+    pub variables: Vec<RowVariable>,
+    /// The visible items of FROM.
+    pub items: Vec<Node>,
+    /// The visible queries of WITH.
+    pub queries: Vec<CommonTableExpr>,
+}
+
+/// The result of a function in FROM.
+#[derive(PartialEq)]
+enum Shape {
+    /// One value, with the name of its OUT parameter.
+    Scalar(Option<String>),
+    Row(Columns),
+}
+
+/// The names in a list of the parse tree.
+pub(crate) fn strings(list: &[Option<Node>]) -> impl Iterator<Item = &str> {
+    list.iter().filter_map(|node| if let Some(Node::String(name)) = node { Some(&**name) } else { None })
+}
+
+/// The node ends in `*`.
+pub(crate) fn is_star(node: &Node) -> bool {
+    let parts = match node {
+        Node::ColumnRef(column) => &column.fields,
+        Node::A_Indirection(fields) => &fields.indirection,
+        _ => return false,
+    };
+    matches!(parts.last(), Some(Some(Node::A_Star(_))))
+}
+
+fn alias(item: &Node) -> Option<&Alias> {
+    match item {
+        Node::RangeVar(table) => table.alias.as_deref(),
+        Node::RangeSubselect(query) => query.alias.as_deref(),
+        Node::RangeFunction(function) => function.alias.as_deref(),
+        Node::JoinExpr(join) => join.alias.as_deref(),
+        _ => None,
+    }
+}
+
+/// The calls of a function item, each with its column definition list.
+fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
+    function.functions.iter().filter_map(|pair| {
+        let Some(Node::List(pair)) = pair else { return None };
+        let definitions = if let Some(Some(Node::List(own))) = pair.get(1) { own } else { &function.coldeflist };
+        Some((pair.first()?.as_ref()?, definitions))
+    })
+}
+
+/// The part of a FROM item that `name` refers to.
+fn find<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
+    let is_named = match (alias(item), item) {
+        (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
+        (_, Node::RangeVar(table)) => table.relname.as_deref() == Some(name),
+        (_, Node::RangeFunction(function)) => figure_colname(Some(calls(function).next()?.0)) == name,
+        (_, Node::JoinExpr(join)) => return join.larg.iter().chain(&join.rarg).find_map(|side| find(side, name)),
+        (_, Node::RangeTableSample(sample)) => return find(sample.relation.as_ref()?, name),
+        _ => false,
+    };
+    is_named.then_some(item)
+}
+
+fn renamed(columns: Columns, aliases: &[Option<Node>]) -> Columns {
+    let replaced = columns.iter().take(aliases.len()).take_while(|column| column.is_some()).count();
+    strings(aliases).map(|name| Some(name.to_owned())).chain(columns.into_iter().skip(replaced)).collect()
+}
+
+impl<'a> Scope<'a> {
+    /// The scope around a statement.
+    pub(crate) fn new(env: &'a dyn Env, parameters: &'a [u32]) -> Self {
+        Scope { env, parameters, variables: Vec::new(), items: Vec::new(), queries: Vec::new() }
+    }
+
+    /// Adds a variable, if its type is composite.
+    pub(crate) fn declare(&mut self, name: &str, of: u32, is_expandable: bool) {
+        let variable = self.fields(of).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable });
+        self.variables.extend(variable);
+    }
+
+    /// The innermost FROM item of this name.
+    pub(crate) fn relation(&self, name: &str) -> Option<&Node> {
+        self.items.iter().rev().find_map(|item| find(item, name))
+    }
+
+    /// The variable of this name, unless a relation hides it.
+    pub(crate) fn variable(&self, name: &str) -> Option<&RowVariable> {
+        self.variables.iter().rfind(|variable| variable.name == name).filter(|_| self.relation(name).is_none())
+    }
+
+    /// Some visible item is known to have this column.
+    pub(crate) fn has_column(&self, name: &str) -> bool {
+        self.items.iter().any(|item| self.columns(item).iter().flatten().any(|column| column == name))
+    }
+
+    /// The only column of an item that is one call of a function with a result that is no row.
+    pub(crate) fn scalar_column(&self, item: &Node) -> Option<String> {
+        let Node::RangeFunction(function) = item else { return None };
+        let [column] = <[_; 1]>::try_from(self.columns(item)).ok()?;
+        column.filter(|_| calls(function).all(|call| matches!(self.shape(call), Shape::Scalar(_))))
+    }
+
+    /// The columns that `*`, `name.*` or `(expression).*` stands for.
+    pub(crate) fn expansion(&self, star: &Node) -> Columns {
+        let name = match star {
+            Node::ColumnRef(column) if column.fields.len() == 1 => {
+                return self.items.iter().flat_map(|item| self.columns(item)).collect();
+            }
+            Node::ColumnRef(column) => strings(&column.fields).last(),
+            Node::A_Indirection(row) => match (&row.arg, row.indirection.len()) {
+                (Some(Node::ColumnRef(column)), 1) if column.fields.len() == 1 => {
+                    strings(&column.fields).find(|name| !self.has_column(name))
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        (name.and_then(|name| Some(self.variable(name)?.columns.clone())))
+            .or_else(|| Some(self.columns(self.relation(name?)?)))
+            .or_else(|| Some(self.analyze(star)?.into_iter().map(|target| Some(target.name)).collect()))
+            .unwrap_or_else(|| vec![None])
+    }
+
+    /// The result columns of a statement.
+    fn output(&self, statement: &Node) -> Columns {
+        let (table, others, returning) = match statement {
+            Node::SelectStmt(select) => return self.select_output(select),
+            Node::InsertStmt(insert) => (&insert.relation, &[][..], &insert.returningClause),
+            Node::UpdateStmt(update) => (&update.relation, &update.fromClause[..], &update.returningClause),
+            Node::DeleteStmt(delete) => (&delete.relation, &delete.usingClause[..], &delete.returningClause),
+            _ => return vec![None],
+        };
+        self.select_output(&SelectStmt {
+            targetList: returning.as_ref().map(|returning| returning.exprs.clone()).unwrap_or_default(),
+            fromClause: [&[table.clone().map(Node::RangeVar)], others].concat(),
+            ..SelectStmt::default()
+        })
+    }
+
+    fn select_output(&self, select: &SelectStmt) -> Columns {
+        let mut inner = Scope { items: select.fromClause.iter().flatten().cloned().collect(), ..self.clone() };
+        for query in select.withClause.iter().flat_map(|with| &with.ctes) {
+            if let Some(Node::CommonTableExpr(query)) = query {
+                inner.queries.push(CommonTableExpr::clone(query));
+            }
+        }
+        if let Some(first) = &select.larg {
+            return inner.select_output(first);
+        }
+        if let Some(Some(Node::List(row))) = select.valuesLists.first() {
+            let has_star = row.iter().flatten().any(is_star);
+            return (1..=row.len()).map(|number| (!has_star).then(|| format!("column{number}"))).collect();
+        }
+        let names = |target: &Node| match target {
+            Node::ResTarget(target) => match (&target.val, &target.name) {
+                (Some(star), _) if is_star(star) => inner.expansion(star),
+                (_, Some(name)) => vec![Some(name.to_string())],
+                (value, None) => vec![Some(figure_colname(value.as_ref()))],
+            },
+            _ => vec![None],
+        };
+        select.targetList.iter().flatten().flat_map(names).collect()
+    }
+
+    /// The columns of a FROM item.
+    pub(crate) fn columns(&self, item: &Node) -> Columns {
+        let of = |part: &Option<Node>| Vec::from_iter(part.iter().flat_map(|part| self.columns(part)));
+        let columns = match item {
+            Node::RangeVar(table) => self.table_columns(table).unwrap_or_else(|| vec![None]),
+            Node::RangeSubselect(query) => query.subquery.iter().flat_map(|query| self.output(query)).collect(),
+            Node::RangeTableSample(sample) => of(&sample.relation),
+            Node::RangeFunction(function) => self.function_columns(function),
+            Node::JoinExpr(join) => {
+                let (left, right) = (of(&join.larg), of(&join.rarg));
+                let mut merged = renamed(Vec::new(), &join.usingClause);
+                merged.extend(left.iter().filter(|column| join.isNatural && right.contains(column)).cloned());
+                let others = left.into_iter().chain(right).filter(|column| !merged.contains(column));
+                merged.iter().cloned().chain(others).collect()
+            }
+            _ => vec![None],
+        };
+        renamed(columns, alias(item).map_or(&[], |alias| &alias.colnames))
+    }
+
+    fn table_columns(&self, table: &RangeVar) -> Option<Columns> {
+        let names = Vec::from_iter(table.schemaname.as_deref().into_iter().chain(table.relname.as_deref()));
+        if let Some(at) = self.queries.iter().rposition(|query| names.len() == 1 && query.ctename == table.relname) {
+            let (query, earlier) = (&self.queries[at], Scope { queries: self.queries[..at].to_vec(), ..self.clone() });
+            return Some(renamed(earlier.output(query.ctequery.as_ref()?), &query.aliascolnames));
+        }
+        self.fields(match self.env.transition_table(names.last()?).filter(|_| names.len() == 1) {
+            Some(relation) => self.env.catalog()?.relation(relation)?.row_type,
+            None => rupg_analyze::relation_row_type(self.env, &names).ok()??,
+        })
+    }
+
+    fn fields(&self, of: u32) -> Option<Columns> {
+        Some(rupg_analyze::row_type_fields(self.env, types::base(of))?.into_iter().map(|field| Some(field.0)).collect())
+    }
+
+    fn function_columns(&self, function: &RangeFunction) -> Columns {
+        let alias = function.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
+        let alias = alias.filter(|_| function.functions.len() == 1);
+        let columns = calls(function).flat_map(|call| match self.shape(call) {
+            Shape::Row(columns) => columns,
+            Shape::Scalar(None) => vec![Some(alias.map_or_else(|| figure_colname(Some(call.0)), str::to_owned))],
+            Shape::Scalar(name) => vec![name],
+        });
+        columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
+    }
+
+    /// The name of a function decides if all its overloads agree. Otherwise the call is analysed.
+    fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
+        if !definitions.is_empty() {
+            let name = |column: &Option<Node>| match column {
+                Some(Node::ColumnDef(column)) => column.colname.as_deref().map(str::to_owned),
+                _ => None,
+            };
+            return Shape::Row(definitions.iter().map(name).collect());
+        }
+        let by_name = || {
+            let Node::FuncCall(call) = call else { return None };
+            let overloads = builtin::procs_named(strings(&call.funcname).last()?);
+            let mut shapes = overloads.map(|row| self.result_shape(Some(row), row.rettype));
+            shapes.next()?.filter(|first| shapes.all(|other| other.as_ref() == Some(first)))
+        };
+        let by_analysis = || {
+            let expr = self.analyze(call)?.pop()?.expr;
+            let rupg_analyze::ExprKind::Func(call) = &expr.kind else { return self.result_shape(None, expr.ty) };
+            self.result_shape(builtin::proc_by_oid(call.oid), expr.ty)
+        };
+        by_name().or_else(by_analysis).unwrap_or_else(|| Shape::Row(vec![None]))
+    }
+
+    fn result_shape(&self, function: Option<&ProcRow>, result: u32) -> Option<Shape> {
+        let modes = function.and_then(|row| row.argmodes).unwrap_or_default();
+        let name = |at: usize| function?.argnames?.get(at).filter(|name| !name.is_empty()).map(ToString::to_string);
+        let mut outputs = (0..modes.len()).filter(|at| matches!(modes[*at], b'o' | b'b' | b't')).map(name);
+        match result {
+            oid::RECORD => Some(Shape::Row(outputs.collect())),
+            _ if types::is_polymorphic(result) => None,
+            _ => Some(self.fields(result).map_or_else(|| Shape::Scalar(outputs.next().flatten()), Shape::Row)),
+        }
+    }
+
+    /// Analyses one select-list item over the visible items. `None` if that fails, as it does with a variable of PL/pgSQL.
+    fn analyze(&self, value: &Node) -> Option<Vec<Target>> {
+        let target = ResTarget { val: Some(value.clone()), ..ResTarget::default() };
+        let ctes = self.queries.iter().map(|query| Some(Node::CommonTableExpr(Box::new(query.clone())))).collect();
+        let select = SelectStmt {
+            targetList: vec![Some(Node::ResTarget(Box::new(target)))],
+            fromClause: self.items.iter().cloned().map(Some).collect(),
+            withClause: Some(Box::new(WithClause { ctes, ..WithClause::default() })),
+            ..SelectStmt::default()
+        };
+        let types = self.parameters.iter().map(|of| if *of == 0 { oid::UNKNOWN } else { *of }).collect();
+        let parameters = Params { types, variable: self.parameters.is_empty() };
+        Some(rupg_analyze::analyze(&Node::SelectStmt(Box::new(select)), self.env, &parameters).ok()?.targets)
+    }
+}

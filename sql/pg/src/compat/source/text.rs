@@ -1,0 +1,130 @@
+//! The tokens of a source text, and edits of that text. All offsets are bytes.
+
+use std::ops::Range;
+
+use rupg_common::Error;
+use rupg_sql::{Lexer, Token, token};
+
+/// A text with its tokens, up to the first lexical error.
+pub(crate) struct Tokens<'a> {
+    pub text: &'a str,
+    pub all: Vec<Token<'a>>,
+}
+
+impl<'a> Tokens<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        let mut lexer = Lexer::new(text);
+        Tokens { text, all: std::iter::from_fn(|| lexer.next_token().ok().filter(|next| next.kind != 0)).collect() }
+    }
+
+    /// The source of token `at`; empty behind the last token.
+    pub(crate) fn word(&self, at: usize) -> &'a str {
+        &self.text[self.span(at..at.saturating_add(1))]
+    }
+
+    /// Whether token `at` is one of these keywords or signs. A word after a dot or AS is a name.
+    pub(crate) fn is(&self, at: usize, words: &[&str]) -> bool {
+        let (word, before) = (self.word(at), self.word(at.wrapping_sub(1)));
+        words.iter().any(|known| word.eq_ignore_ascii_case(known))
+            && !(word.starts_with(char::is_alphabetic) && (before == "." || before.eq_ignore_ascii_case("as")))
+    }
+
+    /// Token `at` as an identifier.
+    pub(crate) fn name(&self, at: usize) -> String {
+        let identifier = self.all.get(at).filter(|found| found.kind == token::IDENT).and_then(Token::text);
+        identifier.map_or_else(|| self.word(at).to_ascii_lowercase(), str::to_owned)
+    }
+
+    /// The bytes of a range of tokens.
+    pub(crate) fn span(&self, tokens: Range<usize>) -> Range<usize> {
+        let covered = self.all.get(tokens).and_then(|all| Some(all.first()?.start..all.last()?.end));
+        covered.unwrap_or(self.text.len()..self.text.len())
+    }
+
+    /// The token at the `location` of a parse node.
+    pub(crate) fn at(&self, location: i32) -> Option<usize> {
+        self.all.binary_search_by_key(&usize::try_from(location).ok()?, |found| found.start).ok()
+    }
+
+    /// The first token from `start` on that closes an outer bracket, or is `;` or one of `words` outside of brackets.
+    pub(crate) fn until(&self, start: usize, words: &[&str]) -> usize {
+        let mut depth = 0_usize;
+        for at in start..self.all.len() {
+            match self.word(at) {
+                "(" | "[" => depth += 1,
+                ")" | "]" | ";" if depth == 0 => return at,
+                ")" | "]" => depth -= 1,
+                _ if depth == 0 && self.is(at, words) => return at,
+                _ => {}
+            }
+        }
+        self.all.len()
+    }
+
+    /// The token behind the select-list item that begins at `start`.
+    pub(crate) fn target_end(&self, start: usize) -> usize {
+        const CLAUSES: &str = ", from into where group having window order limit offset fetch for union intersect except \
+                               on returning with using loop";
+        let clauses = Vec::from_iter(CLAUSES.split(' '));
+        let mut end = self.until(start, &clauses);
+        // `IS DISTINCT FROM`, `WITHIN GROUP` and `WITH TIME ZONE` begin no clause.
+        while self.is(end, &["from", "group"]) && self.is(end - 1, &["distinct", "within"])
+            || self.is(end, &["with"]) && self.is(end + 1, &["time"])
+        {
+            end = self.until(end + 1, &clauses);
+        }
+        end
+    }
+}
+
+/// Replacements in a text, in ascending order.
+#[derive(Default)]
+pub(crate) struct Edits(Vec<(Range<usize>, String)>);
+
+impl Edits {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a replacement, unless it repeats or overlaps an earlier one.
+    pub(crate) fn replace(&mut self, range: Range<usize>, text: String) {
+        let at = self.0.partition_point(|(known, _)| known.end <= range.start);
+        let repeats = self.0[..at].last().is_some_and(|known| known.0 == range && known.1 == text);
+        if !repeats && self.0.get(at).is_none_or(|(next, _)| range.end <= next.start) {
+            self.0.insert(at, (range, text));
+        }
+    }
+
+    /// Adds text behind token `at`.
+    pub(crate) fn append(&mut self, tokens: &Tokens<'_>, at: usize, text: String) {
+        let end = tokens.span(at..at + 1).end;
+        self.replace(end..end, text);
+    }
+
+    /// Adds the edits of a fragment that begins at `offset`.
+    pub(crate) fn include(&mut self, offset: usize, fragment: Edits) {
+        fragment.0.into_iter().for_each(|(range, text)| self.replace(range.start + offset..range.end + offset, text));
+    }
+
+    /// The edited text; `None` without edits.
+    pub(crate) fn apply(&self, text: &str) -> Option<String> {
+        let (mut edited, mut done) = (String::new(), 0);
+        for (range, replacement) in &self.0 {
+            edited.extend([&text[done..range.start], replacement]);
+            done = range.end;
+        }
+        (!self.is_empty()).then(|| edited + &text[done..])
+    }
+
+    /// Moves the position of an error from the edited text to the original text.
+    pub(crate) fn locate(&self, error: Error) -> Error {
+        let Some(mut position) = error.position() else { return error };
+        for (range, replacement) in &self.0 {
+            if position < range.start + replacement.len() {
+                return error.at(position.min(range.start));
+            }
+            position = position - replacement.len() + range.len();
+        }
+        error.at(position)
+    }
+}

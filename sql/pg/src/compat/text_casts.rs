@@ -1,0 +1,35 @@
+//! A written cast to `text` decides whether `citext` ignores case: `c IN ('a'::text, 'b')`. rupg keeps no trace of such a cast.
+//!
+//! In the body of a function the cast is led through `citext`. Constant folding keeps that detour, because the type has a constraint.
+
+use rupg_analyze::Env;
+use rupg_sql::token;
+
+use super::source::text::{Edits, Tokens};
+use crate::{extensions::base_type, parsed::qualified};
+
+/// Marks the casts of literals and of results, if the statement can meet `citext`.
+pub(super) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
+    let Some(catalog) = env.catalog() else { return };
+    let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
+    let Some(citext) = catalog.types().find(|row| is_citext(row.oid)) else { return };
+    let schema = catalog.schema(citext.namespace).map_or("public", |schema| &schema.name);
+    let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));
+    let mut is_definition = false;
+    for at in 0..tokens.all.len() {
+        // The session marks a definition when it stores it.
+        is_definition = tokens.is(at, &["create", "alter"]) || (is_definition && tokens.word(at) != ";");
+        let (name, last) = match tokens.word(at) {
+            _ if is_definition => continue,
+            "::" if !tokens.is(at + 2, &["[", ".", "(", "array"]) => (at + 1, at + 1),
+            "(" if tokens.is(at.wrapping_sub(1), &["cast"]) => {
+                (tokens.until(at + 1, &[]) - 1, tokens.until(at + 1, &[]))
+            }
+            _ => continue,
+        };
+        let operand = name.saturating_sub(2);
+        if tokens.name(name) == "text" && (tokens.word(operand) == ")" || tokens.all[operand].kind == token::SCONST) {
+            edits.append(&tokens, last, detour.clone());
+        }
+    }
+}
