@@ -14,6 +14,12 @@ rollback;
 create table p (a int unique nulls not distinct) partition by list (a);
 create table p1 partition of p default;
 insert into p values (null), (null);
+-- LOCK reaches partitions, unless ONLY stands before the table.
+begin;
+lock only p in share mode;
+lock p in exclusive mode;
+select relation::regclass::text, mode from pg_locks where relation in ('p'::regclass, 'p1'::regclass) and mode in ('ShareLock', 'ExclusiveLock') order by 1, 2;
+commit;
 -- Contradictions.
 create table bad (a int null not null);
 create table bad (a int default 1 default 2);

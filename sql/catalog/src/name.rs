@@ -1,29 +1,3 @@
-//! Identifiers as PostgreSQL reads them: folded to lower case unless quoted, and qualified by a schema. PURE.
-
-use sqlparser::ast::{Ident, ObjectName};
-
-use crate::{
-    error::{SqlError, SqlResult},
-    types::text::MAX_NAME_BYTES,
-};
-
-/// The name an identifier means: lower case unless quoted, cut at 63 bytes.
-pub fn folded(ident: &Ident) -> String {
-    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
-    if name.len() > MAX_NAME_BYTES {
-        let end = (0..=MAX_NAME_BYTES).rev().find(|at| name.is_char_boundary(*at)).unwrap_or(0);
-        name.truncate(end);
-    }
-    name
-}
+//! Names as statements have them. PURE.
 
 pub use pg::{ddl::RelationName, quoted};
-
-/// The name of a relation. 42601 for more than three parts.
-pub fn relation_name(name: &ObjectName) -> SqlResult<RelationName> {
-    if name.0.len() > 3 {
-        return Err(SqlError::syntax(format!("improper qualified name (too many dotted names): {name}")));
-    }
-    let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(folded);
-    Ok(RelationName { name: parts.next().unwrap_or_default(), schema: parts.next() })
-}

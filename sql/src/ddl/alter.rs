@@ -313,7 +313,6 @@ impl Altering<'_> {
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
-
         if from == to && using.is_none() {
             return Ok(());
         }

@@ -95,7 +95,6 @@ fn add_references(
 async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: usize) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
     let Design { mut table, draws, uniques, checks, .. } = design;
-
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {

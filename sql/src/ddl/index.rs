@@ -208,7 +208,6 @@ pub async fn create(
             }
         };
     }
-
     let mut index = described(&pending.catalog, &table, create)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
         let duplicate = store::duplicate_relation(&index.name);

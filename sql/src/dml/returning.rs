@@ -3,7 +3,6 @@
 use catalog::{
     TableDescriptor,
     error::SqlResult,
-    name::folded,
     types::{ColumnType, Datum},
 };
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
@@ -11,6 +10,7 @@ use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOpe
 use crate::{
     scalar::{Compiler, Env, Refusal, Scalar},
     session::step::Field,
+    statement::identifier::folded,
 };
 
 /// PostgreSQL's name for an expression without a better one.

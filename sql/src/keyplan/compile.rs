@@ -4,7 +4,6 @@ use catalog::{
     CatalogSnapshot, Table,
     descriptor::IndexColumn,
     error::{SqlError, SqlResult, SqlState},
-    name::{folded, relation_name},
     types::{Datum, PgType},
 };
 use sqlparser::ast::{
@@ -17,7 +16,10 @@ use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access
 use crate::{
     dml::{Projection, Target, identity, returning::mark},
     scalar::{Compiler, ParamTypes, Refusal, Scalar, assignment},
-    statement::row_lock::{self, RowLockClause},
+    statement::{
+        identifier::{folded, relation_name},
+        row_lock::{self, RowLockClause},
+    },
 };
 
 /// A plan and its parameters' types.
@@ -302,7 +304,6 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: ParamTypes)
         return Err(Refusal::Unknown);
     }
     let columns = insert_columns(&table, &insert.columns)?;
-
     let mut compiler = Compiler::drawing(catalog, params);
     let mut draws = Vec::new();
     let rows = match &insert.source {

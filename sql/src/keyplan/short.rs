@@ -19,7 +19,6 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     error::{SqlError, SqlResult},
-    name::folded,
     types::{ColumnType, Datum, Decimal, PgType},
 };
 use kv::{ScanOptions, Txn};
@@ -40,6 +39,7 @@ use crate::{
     query::scan::{bounds::Spans, by_index::may_be_gone},
     row_engine::FIRST_BYTES,
     scalar::{Compiler, Env, ParamTypes, Scalar},
+    statement::identifier::folded,
     work::Work,
 };
 

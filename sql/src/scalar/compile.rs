@@ -5,7 +5,6 @@ use std::fmt::Display;
 use catalog::{
     CatalogSnapshot, Sequence, TableDescriptor,
     error::{SqlError, SqlState},
-    name::folded,
     system::oids,
     types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
 };
@@ -16,7 +15,7 @@ use sqlparser::ast::{
 };
 
 use super::{Env, Function, Scalar};
-use crate::statement::type_names;
+use crate::statement::{identifier::folded, type_names};
 
 /// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
 const MAX_DEPTH: usize = 64;

@@ -290,6 +290,9 @@ impl Session {
             PlanKind::Command(statement) => self.command(&statement, false).await?,
             PlanKind::Define(tag) => self.schema_change(SchemaStatement::Define(text, tag), false).await?,
 
+            PlanKind::CreateAs(_) if !prepared.plan.param_types.is_empty() => {
+                return Err(SqlError::unsupported("CREATE TABLE AS with a parameter of a function"));
+            }
             PlanKind::CreateAs(create) => self.create_as(&create, (&[], &[]), false).await?,
 
             PlanKind::Prepare(prepare) => self.prepare_named(&prepare, text)?,

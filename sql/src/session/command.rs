@@ -6,7 +6,7 @@ use catalog::{
     CatalogSnapshot, Table,
     access::{Class, Securable},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{folded, quoted, relation_name},
+    name::quoted,
     planted::Planted,
     table_locks::Mode,
     types::{Datum, FormatSettings, PgType},
@@ -35,7 +35,10 @@ use crate::{
     dml::Isolation,
     notify::Change,
     scalar::{Compiler, ParamTypes},
-    statement::{InnerStatement, PrepareStatement},
+    statement::{
+        InnerStatement, PrepareStatement,
+        identifier::{folded, relation_name},
+    },
 };
 
 /// A statement that changes the schema.
@@ -45,7 +48,6 @@ pub(super) enum SchemaStatement<'a> {
     Ddl(&'a Ddl, &'a str),
     /// Its text and its tag.
     Define(&'a str, &'static str),
-
     Domain(&'a pg::domains::AlterDomain),
     Role(&'a pg::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
@@ -62,14 +64,12 @@ impl SchemaStatement<'_> {
         match self {
             _ if catalog.is_superuser() => Ok(()),
             Self::Ddl(statement, _) => authorize::statement(catalog, statement),
-
             Self::Domain(alter) => {
                 Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
             }
             Self::Materialized(Change::Open { name, .. } | Change::Close { name, .. }) => {
                 authorize::owner(catalog, Class::Table, name)
             }
-
             Self::Database(statement) => authorize::database(catalog, statement),
             // These check each object when they have found it.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
@@ -604,7 +604,6 @@ impl Session {
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
-
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
             SchemaStatement::Role(statement) => role::run(pending, statement, &self.settings.format)?,
             SchemaStatement::Database(statement) => {
@@ -614,7 +613,6 @@ impl Session {
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
             }
-
             SchemaStatement::Domain(alter) => {
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }

@@ -10,7 +10,6 @@ use std::{future::Future, pin::Pin, sync::Arc};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    name::{folded, relation_name},
     types::{Datum, Format, PgType},
 };
 use pg::{Fetch, Motion};
@@ -24,7 +23,10 @@ use super::{
 };
 use crate::{
     row_engine::{self, RowPlan},
-    statement::{Command, DeclareStatement},
+    statement::{
+        Command, DeclareStatement,
+        identifier::{folded, relation_name},
+    },
 };
 
 /// A statement's query runs inside of another statement: a type that does not hold itself.

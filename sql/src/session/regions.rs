@@ -7,7 +7,6 @@ use catalog::{
     Table,
     access::Securable,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::relation_name,
 };
 use pg::ddl::{CreateTable, Ddl};
 use proto::wire::OperatorState;
@@ -18,7 +17,10 @@ use crate::{
     ddl::{borders, create_table},
     gateway::GatewayConfig,
     scalar::Env,
-    statement::borders::{SplitStatement, Target},
+    statement::{
+        borders::{SplitStatement, Target},
+        identifier::relation_name,
+    },
 };
 
 /// Before the first look at what PD does: about what a split takes. Then twice as long each time.

@@ -145,12 +145,10 @@ impl Session {
         match portal.plan.kind.clone() {
             PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
             PlanKind::Own(statement) => statement.run(self, single).await,
-
             PlanKind::Command(statement) => match portal.plan.as_of.clone() {
                 None => Box::pin(self.command(&statement, single)).await,
                 Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
             },
-
             PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
             PlanKind::CreateAs(create) => {
                 self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await

@@ -34,7 +34,13 @@ impl Session {
         let mode = Mode::ALL[lock.mode];
         let ask = Ask { wait: !lock.nowait, ..self.ask(sql) };
         for target in &lock.tables {
-            self.lock_table(&target.name, mode, &ask).await?;
+            let table = self.lock_table(&target.name, mode, &ask).await?;
+            let catalog = self.snapshot();
+            for heir in catalog.descendants(table.id).into_iter().skip(1) {
+                if !target.only && !self.is_own(heir.id) {
+                    self.lock_id((heir.id, &heir.name), mode, &ask).await?;
+                }
+            }
         }
         Ok(Running::done("LOCK TABLE"))
     }
@@ -44,7 +50,14 @@ impl Session {
         loop {
             let held = self.catalog.held();
             guarded(self, held).await?;
-            let table = Arc::clone(self.snapshot().resolve(name.schema.as_deref(), &name.name)?);
+            let table = self.snapshot().relation(name).cloned().map_err(|error| {
+                match self.snapshot().securable_relation(&name.pair()) {
+                    Ok(found) => {
+                        SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name))
+                    }
+                    Err(_) => error,
+                }
+            })?;
             let any = match mode {
                 Mode::AccessShare => acl::SELECT,
                 Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,

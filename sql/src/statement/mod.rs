@@ -5,6 +5,7 @@ pub mod borders;
 pub mod chains;
 pub mod copy;
 pub mod cursor;
+pub mod identifier;
 pub mod inner;
 pub mod locate;
 pub mod parse;

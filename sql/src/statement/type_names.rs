@@ -3,7 +3,6 @@
 use catalog::{
     database,
     error::{SqlError, SqlResult, SqlState},
-    name::folded,
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
 use sqlparser::{
@@ -13,7 +12,7 @@ use sqlparser::{
     tokenizer::Token,
 };
 
-use super::parse::MAX_DEPTH;
+use super::{identifier::folded, parse::MAX_DEPTH};
 
 /// The type a name means. 42704 for none, 0A000 for one of PostgreSQL's that has to wait.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
