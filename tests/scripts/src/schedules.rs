@@ -16,8 +16,7 @@
 //! `flaredb: …` beside PostgreSQL's `postgresql: …`, and prose above it why.
 //! `UPDATE_GOLDENFILES=1` writes PostgreSQL's answers into the files.
 //!
-//! Whether a session waits is asked, not guessed: PostgreSQL says who blocks whom (`pg_blocking_pids`); in FlareDB a row of
-//! `flaredb.locks` is not granted, and the transactions it waits for are open. A moment that lies between is not believed.
+//! Whether a session waits is asked, not guessed: see [`waiting_pids`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +26,10 @@ use std::{
     time::Duration,
 };
 
-use tests::wait;
+use tests::{
+    lock_waits::{Dialect, waiting_pids},
+    wait,
+};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -190,21 +192,11 @@ impl Stage<'_> {
 
     /// Process ids of those who wait for a lock that somebody has.
     async fn waiting(&self) -> BTreeSet<i32> {
-        let rows = async |sql: &str| self.monitor.query(sql, &[]).await.expect("the locks are listed");
-        if self.instance.engine() == Engine::PostgreSql {
-            let blocked = "SELECT pid FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
-            return rows(blocked).await.iter().map(|row| row.get(0)).collect();
-        }
-        let open = rows("SELECT transaction FROM flaredb.transactions").await;
-        // Advisory locks are held by a transaction of their own.
-        let known = rows("SELECT DISTINCT transaction FROM flaredb.locks WHERE pid IS NOT NULL").await;
-        let open: BTreeSet<String> = open.iter().chain(&known).map(|row| row.get(0)).collect();
-        let wanted = rows("SELECT pid, waits_for FROM flaredb.locks WHERE NOT granted AND pid IS NOT NULL").await;
-        let really = wanted.iter().filter(|row| {
-            let holders: Option<&str> = row.get(1);
-            holders.is_some_and(|holders| holders.split(", ").all(|holder| open.contains(holder)))
-        });
-        really.map(|row| row.get(0)).collect()
+        let dialect = match self.instance.engine() {
+            Engine::FlareDb => Dialect::FlareDb,
+            Engine::PostgreSql => Dialect::Postgres,
+        };
+        waiting_pids(&self.monitor, dialect).await.expect("the locks are listed")
     }
 
     /// What is known now of `first` and then of the others.

@@ -137,7 +137,7 @@ impl Comparison {
             return Some("the victim of a deadlock, or the order of two waiting sessions");
         }
         let skips = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::SkipsLocked(_)));
-        let meets_lock = skips || outcomes.iter().any(|outcome| [WAIT, "55P03", "40P01"].contains(outcome));
+        let meets_lock = skips || outcomes.iter().any(|outcome| LOCK_CONFLICTS.contains(outcome));
         if meets_lock && self.waiters(at).iter().any(|waiter| *waiter != step) {
             return Some("the locks that a waiting statement holds already");
         }
@@ -180,6 +180,8 @@ impl Comparison {
 
 const WAIT: &str = "a wait";
 const SUCCESS: &str = "success";
+/// The outcomes of a statement that meets a lock.
+pub const LOCK_CONFLICTS: [&str; 3] = [WAIT, "55P03", "40P01"];
 /// Characters of an answer that a script shows.
 const ANSWER_WIDTH_MAX: usize = 400;
 

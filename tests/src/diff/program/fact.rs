@@ -33,8 +33,14 @@ pub enum Fact {
     OnConflict(TableId),
     /// A WITH query that writes the table.
     WritingWith(TableId),
-    /// Assigns to the table's primary key.
-    SetsKey(TableId),
+    /// Creates the table with partitions.
+    Partitioned(TableId),
+    /// LOCK TABLE.
+    LocksTable,
+    /// The body of a function or DO block that runs statements.
+    FunctionBody,
+    /// A BEFORE UPDATE trigger assigns to NEW.
+    ChangesNewRow,
     /// A locking clause.
     Locks(TableId),
     /// SKIP LOCKED.

@@ -3,7 +3,7 @@
 //! Shrinking has removed every step and fact that the difference does not need. A kind applies if one statement still has all its ingredients.
 
 use super::{
-    compare::{Comparison, Symptom, Verdict},
+    compare::{Comparison, LOCK_CONFLICTS, Symptom, Verdict},
     fact::{Command, Fact, TableId},
     generate::TABLES_MAX,
     step::{Isolation, Step, block_of},
@@ -11,7 +11,7 @@ use super::{
 
 type Rule = fn(&Statement, TableId) -> bool;
 
-const RULES: [(&str, Rule); 10] = [
+const RULES: &[(&str, Rule)] = &[
     ("row_written_twice", row_written_twice),
     ("with_part_order", with_part_order),
     ("select_into_locks_all", select_into_locks_all),
@@ -20,7 +20,9 @@ const RULES: [(&str, Rule); 10] = [
     ("function_visibility", function_visibility),
     ("function_call_count", function_call_count),
     ("cascade_triggers", cascade_triggers),
-    ("moved_row", moved_row),
+    ("row_identity", row_identity),
+    ("function_table_locks", function_table_locks),
+    ("trigger_moves_partition_row", trigger_moves_partition_row),
     ("restart_after_wait", restart_after_wait),
 ];
 
@@ -35,7 +37,8 @@ pub fn kind(comparison: &Comparison, listed: &[String]) -> Option<&'static str> 
         (0..steps.len()).filter(|&at| !is_definition(&steps[at])).map(|at| Statement::new(comparison, at)).collect();
     let applies = |rule: Rule| statements.iter().any(|statement| (0..TABLES_MAX).any(|table| rule(statement, table)));
     RULES
-        .into_iter()
+        .iter()
+        .copied()
         .find(|(name, rule)| listed.iter().any(|kind| kind == name) && applies(*rule))
         .map(|(name, _)| name)
 }
@@ -98,6 +101,10 @@ impl<'a> Statement<'a> {
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
+    }
+
+    fn is_partitioned(&self, table: TableId) -> bool {
+        !facts_of_steps_with(self.steps, &Fact::Partitioned(table)).is_empty()
     }
 
     /// The tables that reference `parent`, directly or through others. A table references only itself or earlier ones.
@@ -177,9 +184,30 @@ fn cascade_triggers(statement: &Statement, parent: TableId) -> bool {
     statement.changes(parent) > 0 && triggers.any(|fact| matches!(fact, Fact::StatementTrigger | Fact::RecordsCaller))
 }
 
-fn moved_row(statement: &Statement, table: TableId) -> bool {
-    let locks_rows = statement.changes(table) > 0 || statement.has(Fact::Locks(table));
-    statement.has_waited && locks_rows && statement.concurrent.contains(&&Fact::SetsKey(table))
+fn row_identity(statement: &Statement, table: TableId) -> bool {
+    let is_concurrent = |fact: Fact| statement.concurrent.contains(&&fact);
+    let is_replaced =
+        [Command::Delete, Command::Insert].into_iter().all(|command| is_concurrent(Fact::Writes(table, command)));
+    let is_moved =
+        statement.is_partitioned(table) && statement.comparison.postgres.error(statement.position) == Some("40001");
+    statement.has_waited && (is_replaced || is_moved)
+}
+
+/// Only FlareDB has a lock conflict, between a statement with a function or trigger and another session's strong table lock.
+fn function_table_locks(statement: &Statement, _: TableId) -> bool {
+    let Verdict::Different(Symptom::Outcome(_, ours), _) = statement.comparison.verdict() else { return false };
+    let locks_table = statement.concurrent.iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
+    LOCK_CONFLICTS.contains(&ours.as_str())
+        && locks_table
+        && statement.with_attachments().contains(&&Fact::FunctionBody)
+}
+
+fn trigger_moves_partition_row(statement: &Statement, table: TableId) -> bool {
+    let fails = statement.comparison.flaredb.error(statement.position) == Some("23514");
+    fails
+        && statement.is_partitioned(table)
+        && statement.changes(table) > 0
+        && statement.attachments(table).contains(&&Fact::ChangesNewRow)
 }
 
 /// A second run shows through its side effects, or through rows that another session has written meanwhile.

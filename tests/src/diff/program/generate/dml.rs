@@ -30,7 +30,7 @@ impl Generator {
             4 => self.insert(target, input),
             5 => {
                 let (rows, row) = self.target_rows("FROM", input);
-                sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(target, row), rows)
+                sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(row), rows)
                     .with(Fact::Writes(target.table, Command::Update))
             },
             2 => sql!("DELETE FROM {} x{}", self.scan(target), self.target_rows("USING", input).0)
@@ -96,7 +96,7 @@ impl Generator {
             1 if !target.keys.is_empty() => sql!(" ON CONFLICT ({}) DO NOTHING", self.pick(&target.keys)),
             4 if !target.keys.is_empty() => sql!(
                 " ON CONFLICT ({}) DO UPDATE SET {}{}",
-                self.pick(&target.keys), self.assignments(target, self.pick(&["x.", "excluded."])),
+                self.pick(&target.keys), self.assignments(self.pick(&["x.", "excluded."])),
                 self.maybe(25, || sql!(" WHERE {}", self.predicate("x."))),
             ),
         )
@@ -107,7 +107,7 @@ impl Generator {
         let guard = |row| sql!(" AND {}", self.predicate(row));
         let arms = [
             sql!("WHEN MATCHED{} THEN {}", guard("x."), self.pick(&["DELETE", "DELETE", "DO NOTHING"])),
-            sql!("WHEN MATCHED{} THEN UPDATE SET {}", self.maybe(30, || guard("j.")), self.assignments(&target, "j.")),
+            sql!("WHEN MATCHED{} THEN UPDATE SET {}", self.maybe(30, || guard("j.")), self.assignments("j.")),
             sql!(
                 "WHEN NOT MATCHED{} THEN INSERT (id, ref, n) VALUES (j.id, j.ref, {})",
                 self.maybe(30, || guard("j.")),

@@ -1,6 +1,6 @@
 //! Values and conditions. `row` is the prefix of a row's columns: `x.`, `NEW.` or nothing.
 
-use super::{Fact, Feature, Generator, Relation, Tree};
+use super::{Fact, Feature, Generator, Tree};
 
 impl Generator {
     /// The columns that statements write.
@@ -137,16 +137,13 @@ impl Generator {
     }
 
     /// The SET list for the target `x`. `row` is the target or a row that is joined to it.
-    pub(super) fn assignments(&self, target: &Relation, row: &str) -> Tree {
+    pub(super) fn assignments(&self, row: &str) -> Tree {
         let mut columns = self.columns();
         columns.retain(|column| self.chance(if *column == "n" { 60 } else { 16 }));
         if columns.is_empty() {
             columns.push("n");
         }
-        let assignment = |column| {
-            let tree = sql!("{} = {}", column, self.updated_value(column, row));
-            if column == "id" { tree.with(Fact::SetsKey(target.table)) } else { tree }
-        };
+        let assignment = |column| sql!("{} = {}", column, self.updated_value(column, row));
         Tree::list(", ", 1, columns.into_iter().map(assignment))
     }
 

@@ -48,7 +48,7 @@ impl Generator {
         let body = self.function_body(self.observation(&self.table()));
         let function =
             sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", self.pick(&["STABLE", "VOLATILE"]), body);
-        self.emit(function.with(Fact::Defines("peek".into())));
+        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines("peek".into())));
         if self.chance(20) {
             let table = self.table();
             let default = sql!("ALTER TABLE {} ALTER n SET DEFAULT note(2)", &table.name).with(Fact::SideEffect);
@@ -92,7 +92,7 @@ impl Generator {
             sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Fact::PlPgSql);
         let function =
             sql!("CREATE FUNCTION public.{}() RETURNS trigger{} LANGUAGE plpgsql AS $${}$$", &name, options, body);
-        self.emit(function.with(Fact::Defines(name.clone())));
+        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines(name.clone())));
 
         let row = [("DELETE", "NEW."), ("INSERT", "OLD.")].into_iter().find(|(event, _)| !events.contains(event));
         let level = match row {
@@ -123,7 +123,8 @@ impl Generator {
                 self.pick(&["VALUES (r.*)", "SELECT r.*"]),
             ),
             1 if is_row => sql!("IF NEW.n > 3 AND {} THEN RAISE 'rejected'; END IF;", self.predicate("NEW.").or("true")),
-            4 if is_row && is_before => sql!("IF TG_OP <> 'DELETE' THEN NEW.n := {}; END IF;", self.integer("NEW.")),
+            4 if is_row && is_before => sql!("IF TG_OP <> 'DELETE' THEN NEW.n := {}; END IF;", self.integer("NEW."))
+                .with(Fact::ChangesNewRow),
             2 if is_row && is_before => sql!("IF TG_OP = 'INSERT' THEN NEW.n := {}; END IF;", self.observation(target)),
             2 if is_row && is_before => sql!(
                 "IF {}{} THEN RETURN NULL; END IF;",
@@ -152,7 +153,7 @@ impl Generator {
             )
         });
         let function = sql!("CREATE FUNCTION public.{}(int) RETURNS int{} {}", &name, self.function_options(), body);
-        self.emit(function.with(Fact::Defines(name.clone())));
+        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines(name.clone())));
         self.routines.push(name);
     }
 
@@ -163,6 +164,7 @@ impl Generator {
     /// A PL/pgSQL block that ends with `last`.
     pub(super) fn block(&self, last: &str) -> Tree {
         sql!("DECLARE result int; r record; BEGIN {} {}END", self.several(" ", 3, || self.block_statement()), last)
+            .with(Fact::FunctionBody)
     }
 
     fn block_statement(&self) -> Tree {

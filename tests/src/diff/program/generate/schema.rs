@@ -164,7 +164,7 @@ impl Generator {
             30 if parent.keys.is_empty() && self.has(Feature::TimeZones) =>
                 ("RANGE (at)", ["FOR VALUES FROM ('2024-01-01') TO ('2024-01-02')", "DEFAULT"]),
         );
-        self.emit(sql!("{} PARTITION BY {}", definition, key));
+        self.emit(sql!("{} PARTITION BY {}", definition, key).with(Fact::Partitioned(parent.table)));
         for (at, bound) in bounds.into_iter().enumerate() {
             let name = format!("{}_p{at}", parent.name);
             self.emit(sql!("CREATE TABLE public.{} PARTITION OF {} {}", &name, &parent.name, bound));

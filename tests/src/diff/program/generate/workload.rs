@@ -183,7 +183,8 @@ impl Generator {
     fn explicit_lock(&self) -> Tree {
         let modes = ["ROW EXCLUSIVE", "SHARE", "EXCLUSIVE", "ACCESS EXCLUSIVE"];
         choose!(self;
-            2 => sql!("LOCK TABLE {} IN {} MODE{}", self.scan(&self.relation()), self.pick(&modes), self.maybe(20, || " NOWAIT")),
+            2 => sql!("LOCK TABLE {} IN {} MODE{}", self.scan(&self.relation()), self.pick(&modes), self.maybe(20, || " NOWAIT"))
+                .with(Fact::LocksTable),
             1 => sql!("SELECT pg_{}advisory_xact_lock{}(1)", self.pick(&["", "try_"]), self.pick(&["", "_shared"])),
         )
     }
