@@ -64,7 +64,7 @@ insert into moods_as values ('ok', '{ok}', 1) returning t + 1;
 -- Sequences.
 create sequence s restart 5 as smallint increment -1 maxvalue 9 owned by clauses.u.a;
 create table ids (a int generated always as identity (cache 1 sequence name own_name start 3 no cycle increment 2));
-insert into ids overriding user value values (1), (1) returning a, nextval('s'), currval('own_name');
+insert into ids overriding user value values (1), (1) returning a, nextval('s'), pg_get_serial_sequence('ids', 'a');
 -- Tables from queries.
 create table q (x) with (fillfactor = 60) as (select 1 as a, 'with data' as data) with data;
 select reloptions from pg_class where oid = 'q'::regclass;

@@ -26,7 +26,7 @@ use rupg_types::{
 use crate::{
     Facts, Host, Names,
     compat::{
-        call_types, column_definitions,
+        call_types, column_definitions, dynamic_script,
         source::{self, plpgsql},
         wait_policy,
     },
@@ -37,7 +37,7 @@ use crate::{
     host::{Done, invalid_termination},
     objects::is_sorted_cast,
     oids::{INLINE_CODE, PG_CATALOG, SQL, object_of},
-    parsed::parse,
+    parsed::{Kind, Parsed, parse},
     refcursors::SharedCursors,
     statement::{Rows, Statement, Tables},
 };
@@ -79,13 +79,18 @@ impl Functions for Users {
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
-        let user = here.authority().map_or_else(|| here.facts.user.clone(), User::of);
-        let facts = Facts { user, schemas: rupg_func::Session::schemas(here), ..here.facts.clone() };
-        let statement = Statement::new(query, Arc::clone(here.now().shared_names()?), &[], false, &facts)?;
-        statement.check_privileges()?;
+        let statement = analysed(query, here)?;
         let types = statement.types().collect();
         Ok((types, here.host().execute(statement, Vec::new(), here.call_scope())?.rows))
     }
+}
+
+/// A statement without parameters, analysed for the present user and search path. 42501.
+fn analysed(parsed: &Parsed, here: &Here<'_>) -> Result<Statement> {
+    let user = here.authority().map_or_else(|| here.facts.user.clone(), User::of);
+    let facts = Facts { user, schemas: rupg_func::Session::schemas(here), ..here.facts.clone() };
+    let statement = Statement::new(parsed, Arc::clone(here.now().shared_names()?), &[], false, &facts)?;
+    statement.check_privileges().map(|()| statement)
 }
 
 /// Runs a function's body. EXECUTE is checked again, because constant folding and domains call functions that no statement lists.
@@ -205,6 +210,15 @@ impl<'a, 'b> Calls<'a, 'b> {
         Ok(self.done(self.host().execute(statement, parameters.to_vec(), here.call_scope())?))
     }
 
+    /// Runs a statement of EXECUTE whose result nobody reads.
+    fn run_dynamic(&self, parsed: &Parsed) -> Result<()> {
+        if parsed.kind() != Kind::Rows {
+            return self.utility(&parsed.node, parsed.text(), &mut Vec::new()).map(drop);
+        }
+        self.host().names_for(parsed.text())?.iter().for_each(|names| self.here.rename(names));
+        self.run(analysed(parsed, self.here.now())?, &[]).map(drop)
+    }
+
     fn done(&self, done: Done) -> (Rows, u64) {
         if let Some(names) = &done.names {
             self.here.rename(names);
@@ -229,13 +243,18 @@ impl Spi for Calls<'_, '_> {
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
         let (mut rows, count) =
             self.run(self.statement(&*wait_policy::restore_in_plpgsql(plan.query(), self)?)?, parameters)?;
-        if matches!(plan.columns(), [column] if column.name == plpgsql::DYNAMIC_STATEMENT)
+        if let [column] = plan.columns()
+            && (column.name == plpgsql::DYNAMIC_STATEMENT || column.name == plpgsql::DYNAMIC_CURSOR)
             && let Some(Value::Text(text)) = rows.iter_mut().flatten().next()
-            && is_query(text)
         {
-            self.host().names_for(text)?.iter().for_each(|names| self.here.rename(names));
-            if let Some(corrected) = plpgsql::dynamic_statement(text, self.env()) {
-                *text = corrected;
+            for statement in dynamic_script::take_leading(text, column.name == plpgsql::DYNAMIC_CURSOR)? {
+                self.run_dynamic(&statement).map_err(|error| error.with_position(None))?;
+            }
+            if is_query(text) {
+                self.host().names_for(text)?.iter().for_each(|names| self.here.rename(names));
+                if let Some(corrected) = plpgsql::dynamic_statement(text, self.env()) {
+                    *text = corrected;
+                }
             }
         }
         Ok((rows, count))

@@ -6,6 +6,7 @@
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
 pub(crate) mod domain_checks;
+pub(crate) mod dynamic_script;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
 pub(crate) mod nested_domains;

@@ -19,6 +19,8 @@ use crate::compat::{regex_locale, text_casts};
 
 /// The column name of an expression that computes the statement of EXECUTE.
 pub(crate) const DYNAMIC_STATEMENT: &str = "statement of EXECUTE";
+/// The same where the statement becomes a cursor: in FOR and OPEN.
+pub(crate) const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
 /// The size of [`PLAIN_BODIES`] at which it is emptied.
 const MAX_PLAIN_BODIES: usize = 4096;
 /// The tokens after which a statement of PL/pgSQL begins.
@@ -147,7 +149,8 @@ fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<
 fn mark_dynamic_statements(tokens: &Tokens<'_>, edits: &mut Edits) {
     let begins = |at: usize| tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"]);
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && begins(at - 1)) {
-        let (end, alias) = (tokens.target_end(at), format!(" AS \"{DYNAMIC_STATEMENT}\" "));
+        let name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT };
+        let (end, alias) = (tokens.target_end(at), format!(" AS \"{name}\" "));
         if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(at + 1..end)])).is_ok() {
             edits.append(tokens, end - 1, alias);
         }

@@ -1,0 +1,26 @@
+//! EXECUTE of PL/pgSQL with several statements in its text. PostgreSQL runs them all; rupg runs only the first.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::Node;
+
+use crate::parsed::{Kind, Parsed, first_parameter, not_yet, parse};
+
+/// Leaves the last statement in `text` for the interpreter. Returns the statements before it, which the caller runs first.
+///
+/// 42P11 for a cursor. 0A000 for transaction control, and for a parameter before the last statement: only the interpreter has USING.
+pub(crate) fn take_leading(text: &mut String, is_cursor: bool) -> Result<Vec<Parsed>> {
+    // The interpreter reports syntax errors.
+    let mut leading = if text.contains(';') { parse(text).unwrap_or_default() } else { Vec::new() };
+    let Some(last) = leading.pop().filter(|_| !leading.is_empty()) else { return Ok(leading) };
+    if is_cursor {
+        return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+    }
+    if leading.iter().any(|statement| matches!(statement.node, Node::TransactionStmt(_))) {
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of transaction commands is not implemented"));
+    }
+    if leading.iter().any(|statement| statement.kind() == Kind::Rows && first_parameter(statement.text()).is_some()) {
+        return Err(not_yet("a parameter before the last statement of EXECUTE"));
+    }
+    last.text().clone_into(text);
+    Ok(leading)
+}
