@@ -4,6 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
+use pg::tree::WaitPolicy;
 
 use super::run::{Run, Tables};
 use crate::{
@@ -21,7 +22,13 @@ pub(super) async fn lock(run: &Run<'_>, tables: &mut Tables, work: &Work<'_>) ->
         let (plan, values) = (Arc::clone(&run.plan), Arc::clone(&tables.values));
         let marked = run.on_thread(move |part, run| plan.parts.last().unwrap_or(part).statement.marked(run, &values));
         let (mut changed, mut left_out) = (false, false);
-        for marked in marked.await? {
+        // A skipped row changes what the other clauses pick, so they lock only when no row is skipped any more.
+        let mut clauses = marked.await?;
+        clauses.sort_by_key(|marked| marked.wait != WaitPolicy::Skip);
+        for marked in clauses {
+            if left_out && marked.wait != WaitPolicy::Skip {
+                break;
+            }
             let Some((oid, table)) = run.plan.tables.iter().find(|(oid, _)| *oid == marked.table) else { continue };
             let found = tables.found.get(oid).map(Vec::as_slice).unwrap_or_default();
             let keys = marked.rows.iter().filter_map(|at| found.get(*at)).map(|row| row.key.clone());
