@@ -35,8 +35,9 @@ EXECUTE put ('(0,0)');
 COPY t (ps) FROM STDIN;
 {"(0,0)"}
 \.
-DO $$DECLARE v pair; BEGIN v := '(0,0)'; UPDATE t SET p = v; END$$;
-DO $$DECLARE v pair; BEGIN v := '(0,0)'::text; UPDATE t SET p = v; END$$;
+DO $$DECLARE v pair[]; BEGIN v := '{"(0,0)"}'::text; UPDATE t SET ps = v; END$$;
+CREATE FUNCTION spoiled() RETURNS pair[] LANGUAGE plpgsql AS $$BEGIN RETURN '{"(0,0)"}'::text; END$$;
+UPDATE t SET ps = spoiled();
 DO $$DECLARE v pair; BEGIN SELECT 0, 0 INTO v; UPDATE t SET p = v; END$$;
 ALTER TABLE t ADD q pair DEFAULT '(0,0)';
 CREATE FUNCTION spoil() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN NEW.p := '(0,0)'::text; RETURN NEW; END$$;

@@ -139,8 +139,8 @@ fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
     queries
 }
 
-/// What rules make of a statement, and the error of COPY for it.
-type Ruled = (Vec<(Statement, bool)>, Option<Error>);
+/// What rules make of a statement, the types of its parameters, and the error of COPY for it.
+type Ruled = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
 
 impl Statement {
     /// Analyses a statement. `declared` are the types of parameters that the client said, 0 for "find out"; `extended`: there may be more.
@@ -213,7 +213,10 @@ impl Statement {
         };
         let Some(products) = products else { return Ok(None) };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
-        Ok(Some((statements, rupg_analyze::copy_rules_error(&products))))
+        // The rules may drop every use of a parameter.
+        let original = rupg_analyze::analyze(&node, &Here::naming(facts, &names), &parameters);
+        let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
+        Ok(Some((statements, types, rupg_analyze::copy_rules_error(&products))))
     }
 
     fn analysed(

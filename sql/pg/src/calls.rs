@@ -26,7 +26,7 @@ use rupg_types::{
 use crate::{
     Facts, Host, Names,
     compat::{
-        call_types, column_definitions, dynamic_script,
+        call_types, column_definitions, dynamic_script, nested_domains,
         source::{self, plpgsql},
         wait_policy,
     },
@@ -162,14 +162,19 @@ impl<'a, 'b> Calls<'a, 'b> {
         }
         let parameters = call_types::parameters(known, types)?;
         self.callee = Some(Callee { function: known.oid, parameters, ..Callee::default() });
-        rupg_plpgsql::call(&self, known.oid, types, gives, arguments)
+        let values = rupg_plpgsql::call(&self, known.oid, types, gives, arguments)?;
+        nested_domains::check_results(values.iter().map(|value| (gives, value)), self.here.now())?;
+        Ok(values)
     }
 
     /// Runs a trigger's function in PL/pgSQL for a table with this row type.
     pub(crate) fn trigger(mut self, call: &TriggerCall<'_>, row_type: u32) -> Result<Option<Vec<Value>>> {
         self.callee =
             Some(Callee { function: call.trigger.function, trigger_row: Some(row_type), ..Callee::default() });
-        rupg_plpgsql::trigger(&self, call)
+        let row = rupg_plpgsql::trigger(&self, call)?;
+        let types = call.columns.iter().map(|(_, of, _)| *of);
+        nested_domains::check_results(types.zip(row.iter().flatten()), self.here.now())?;
+        Ok(row)
     }
 
     /// A catalog with the corrected callee, if the interpreter is about to compile a function that needs a correction.

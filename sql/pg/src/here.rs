@@ -348,7 +348,7 @@ impl rupg_func::Session for Here<'_> {
         self.names().map(|names| &**names.catalog())
     }
     fn input_checks(&self, oid: u32, value: &Value) -> Result<Option<Error>> {
-        rupg_exec::input_failure(oid, value, self)
+        crate::compat::nested_domains::violation(oid, value, self)
     }
     fn table_rows(&self, relation: u32) -> Result<Rows> {
         // The number of a row stands for its version: it says which row a write means.

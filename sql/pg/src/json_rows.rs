@@ -149,9 +149,8 @@ impl Filling<'_> {
     }
 
     /// 23514 and 23502 for a value that a domain does not allow.
-    fn checked(&self, domain: u32, value: Value) -> Result<Value> {
-        let is_domain = builtin::type_by_oid(domain).is_some_and(|row| row.kind == b'd');
-        match is_domain.then(|| self.session.input_checks(domain, &value)).transpose()?.flatten() {
+    fn checked(&self, of: u32, value: Value) -> Result<Value> {
+        match self.session.input_checks(of, &value)? {
             Some(error) => Err(error),
             None => Ok(value),
         }
@@ -179,7 +178,7 @@ impl Filling<'_> {
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
                 self.composite(at, (*of, &fields), before)
             }
-            _ => self.scalar(at, *of, *type_mod),
+            _ => self.checked(*of, self.scalar(at, *of, *type_mod)?),
         }
     }
 

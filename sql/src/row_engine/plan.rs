@@ -124,8 +124,10 @@ impl RowPlan {
         let oid = |declared: &PgType| if *declared == PgType::Unknown { 0 } else { declared.oid() };
         let declared: Vec<u32> = declared.iter().map(oid).collect();
         let ruled = Statement::by_rules(&parsed, Arc::clone(&names), &declared, true, facts);
-        if let Some((products, no_copy)) = ruled.map_err(|error| SqlError::located(error, sql))? {
-            let plan = Self::by_rules(products, catalog, sql)?;
+        if let Some((products, types, no_copy)) = ruled.map_err(|error| SqlError::located(error, sql))? {
+            let mut plan = Self::by_rules(products, catalog, sql)?;
+            let unused = types.iter().skip(plan.parameters.len());
+            plan.parameters.extend(unused.map(|oid| PgType::from_oid(*oid).unwrap_or(PgType::Unknown)));
             let told = Told { kind: parsed.write_kind(), no_copy: no_copy.map(SqlError::from), ..plan.told };
             return Ok(RowPlan { told, ..plan });
         }

@@ -11,7 +11,7 @@ use catalog::{
 use futures::FutureExt;
 use pg::ddl::SetConstraints;
 
-use super::{Session, TransactionStatus, portal::Running, run::guarded};
+use super::{Session, portal::Running, run::guarded};
 use crate::dml::{Integrity, Links};
 
 impl Session {
@@ -23,8 +23,8 @@ impl Session {
         Ok(Links { catalog, locking, replica, deferred: Arc::clone(&self.open(false)?.deferred) })
     }
 
-    /// SET CONSTRAINTS. What becomes immediate is checked now.
-    pub(super) async fn set_constraints(&mut self, statement: &SetConstraints) -> SqlResult<Running> {
+    /// SET CONSTRAINTS. What becomes immediate is checked now. `single`: it is all of its transaction.
+    pub(super) async fn set_constraints(&mut self, statement: &SetConstraints, single: bool) -> SqlResult<Running> {
         let ids = match &statement.names {
             None => None,
             Some(names) => {
@@ -36,7 +36,7 @@ impl Session {
                 Some(ids)
             }
         };
-        if self.transaction.status() == TransactionStatus::Idle {
+        if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(Running::done("SET CONSTRAINTS"));

@@ -117,8 +117,10 @@ impl Way {
     }
 
     async fn prepare(self, session: &mut Session, (table, type_name, ..): Constraint) {
+        // A column that a view reads cannot change its type.
+        let columns = if self.path == "rewrite" { "id" } else { "id, v" };
         let create = format!(
-            "DROP TABLE IF EXISTS t, whole CASCADE; CREATE TABLE {table}; CREATE VIEW through AS SELECT id, v FROM t"
+            "DROP TABLE IF EXISTS t, whole CASCADE; CREATE TABLE {table}; CREATE VIEW through AS SELECT {columns} FROM t"
         );
         rows(session, &create).await.expect(table);
         for id in 1..=self.rows.0 {
@@ -220,7 +222,7 @@ ways! {
     merge_that_updates: "rows", (2, 2), "MERGE INTO t USING parent ON t.id = twin WHEN MATCHED AND twin = 2 THEN UPDATE SET v = $V";
     insert_in_with: "rows", (1, 2), "WITH new AS (INSERT INTO t VALUES (2, $V)) SELECT";
     update_of_a_view: "rows", (2, 2), "UPDATE through SET v = $V WHERE id = 2";
-    insert_in_a_function: "rows", (1, 2), "DO $$ DECLARE new $T := $V::text; BEGIN INSERT INTO t VALUES (2, new); END $$";
+    insert_in_a_function: "rows", (1, 2), "DO $$ DECLARE new $T := $V::text::$T; BEGIN INSERT INTO t VALUES (2, new); END $$";
     insert_over_columns: "column stream", (1, 2),
         "SET flaredb.compute_by = 'columns' / INSERT INTO t SELECT id, (CASE id WHEN 2 THEN $V END)::$T FROM parent WHERE twin = 2";
     update_over_columns: "column stream", (2, 2), "SET flaredb.compute_by = 'columns' / UPDATE t SET v = $V WHERE abs(id) = 2";

@@ -2,6 +2,7 @@
 //!
 //! PostgreSQL's input functions check each part of a value (`domain_in`). rupg's read the parts as their base types.
 //! So a value that comes from a literal or from a cast of text gets a call around it that checks all parts.
+//! PL/pgSQL casts by itself. Its values are checked when they leave it: as results, or as parameters of a write.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -40,7 +41,7 @@ fn has_constrained_part(of: u32, catalog: &Catalog) -> bool {
 /// The first constraint that a value of type `of`, or a part of it, violates: 23502 or 23514.
 pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
     if of < FIRST_NORMAL_OID {
-        return Ok(None);
+        return rupg_exec::input_failure(of, value, session);
     }
     let values: Vec<&Value> = match value {
         Value::Record(record) => record.values.iter().collect(),
@@ -58,6 +59,13 @@ pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result
     if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
 }
 
+/// Checks what PL/pgSQL has returned, each value with its type.
+pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
+    results
+        .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))
+        .try_for_each(|(of, value)| violation(of, value, session)?.map_or(Ok(()), Err))
+}
+
 fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
     [&range.lower, &range.upper].into_iter().filter(|bound| !bound.is_null())
 }
@@ -70,15 +78,17 @@ pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Puts the checks into a query.
 pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
-    query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog));
+    let writes = query.write.is_some();
+    query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog, writes));
 }
 
-fn wrap(expr: &mut Expr, catalog: &Catalog) {
+fn wrap(expr: &mut Expr, catalog: &Catalog, writes: bool) {
     expr.each_mut(0, &mut |expr, _| {
         match &mut expr.kind {
             ExprKind::Func(call) => return call.oid == CHECK_FUNCTION,
             ExprKind::Const(value) if !value.is_null() && has_constrained_part(expr.ty, catalog) => {}
-            ExprKind::CoerceViaIo(text, _) if has_constrained_part(expr.ty, catalog) => wrap(text, catalog),
+            ExprKind::CoerceViaIo(text, _) if has_constrained_part(expr.ty, catalog) => wrap(text, catalog, writes),
+            ExprKind::Param(_) if writes && has_constrained_part(expr.ty, catalog) => {}
             _ => return false,
         }
         let args = vec![expr.clone()];

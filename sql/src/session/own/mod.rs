@@ -74,8 +74,8 @@ pub(super) fn read(sql: &str, database: &str) -> SqlResult<Read> {
 }
 
 impl OwnStatement for SetConstraints {
-    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<Running>> {
-        Box::pin(session.set_constraints(self))
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(session.set_constraints(self, single))
     }
 }
 
