@@ -29,6 +29,7 @@ create table bad (a int unique not deferrable initially deferred);
 create table bad (a int generated always as identity (as bigint));
 create table bad (a serial[]);
 create table bad (a setof int);
+create table bad () inherits (u, u);
 create table bad (a int collate "C");
 create table bad (a int) tablespace nowhere;
 create table bad (a int) using nothing_known;
@@ -38,6 +39,10 @@ create index on u (a) include (b desc);
 create index on u (a int4_ops (x = 1));
 create sequence bad cycle no cycle;
 truncate elsewhere.clauses.u;
+-- Only ASCII letters are folded.
+create table folded (Id int primary key, Ä int, ä int);
+insert into folded (ID, Ä) values (1, 2);
+select * from folded where id = 1;
 -- Types.
 create table types (a national character varying(3), b interval day to second(2), c bit, d "char", e float(10), f int array[3], g timestamp(2) with time zone, h _text, i numeric(5, -2), j char);
 \d types

@@ -89,8 +89,12 @@ async fn create_indexes(
 }
 
 fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
-    for parent in parents {
+    for (at, parent) in parents.iter().enumerate() {
         let (name, is_partitioned) = (&parent.name, parent.family.partitioned_by.is_some());
+        if parents[..at].iter().any(|earlier| earlier.id == parent.id) {
+            let message = format!("relation \"{name}\" would be inherited from more than once");
+            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
         match create.bound.is_some() {
             true if !is_partitioned => return Err(not_partitioned(format!("\"{name}\""))),
             false if is_partitioned => return wrong_kind(format!("cannot inherit from partitioned table \"{name}\"")),

@@ -7,9 +7,9 @@ use catalog::{
 };
 use sqlparser::ast::{Ident, ObjectName};
 
-/// The name an identifier means: lower case unless quoted, cut at 63 bytes.
+/// The name an identifier means: ASCII letters in lower case unless quoted, cut at 63 bytes.
 pub fn folded(ident: &Ident) -> String {
-    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
+    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_ascii_lowercase() };
     if name.len() > MAX_NAME_BYTES {
         let end = (0..=MAX_NAME_BYTES).rev().find(|at| name.is_char_boundary(*at)).unwrap_or(0);
         name.truncate(end);
