@@ -166,7 +166,10 @@ impl RoleStatement {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
                 RoleStatement::Rename { role: said(&rename.subname), to: said(&rename.newname) }
             }
-            Node::CommentStmt(comment) if let Some(Node::String(role)) = &comment.object => {
+            Node::CommentStmt(comment)
+                if comment.objtype == ObjectType::OBJECT_ROLE
+                    && let Some(Node::String(role)) = &comment.object =>
+            {
                 let text = Some(said(&comment.comment)).filter(|text| !text.is_empty());
                 RoleStatement::Comment { role: role.to_string(), text }
             }
