@@ -46,3 +46,8 @@ UPDATE t SET ws = NULL;
 SELECT '[0,5)'::span;
 SELECT '[1,)'::span, '(1,0)'::pair;
 SELECT * FROM t WHERE ps = '{"(1,1)",NULL}';
+-- A type outlasts a namesake that was rolled back.
+CREATE TYPE kept AS (n int);
+BEGIN; DROP TYPE kept; CREATE TYPE kept AS (t text); ROLLBACK;
+CREATE TABLE holder (v kept);
+INSERT INTO holder VALUES ('(1)') RETURNING v;

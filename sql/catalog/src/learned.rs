@@ -22,10 +22,16 @@ struct Learned {
     /// The descriptors of the types, and of the functions that domains call, by id.
     objects: BTreeMap<u32, Object>,
     domains: BTreeSet<u32>,
+    /// By database, the ids of the types that were learned last. [`pg::types::learn`] may have forgotten the others.
+    latest: BTreeMap<u32, BTreeSet<u32>>,
 }
 
-static LEARNED: RwLock<Learned> =
-    RwLock::new(Learned { rows: BTreeMap::new(), objects: BTreeMap::new(), domains: BTreeSet::new() });
+static LEARNED: RwLock<Learned> = RwLock::new(Learned {
+    rows: BTreeMap::new(),
+    objects: BTreeMap::new(),
+    domains: BTreeSet::new(),
+    latest: BTreeMap::new(),
+});
 
 /// The object with this id is a domain.
 pub fn is_domain(id: u32) -> bool {
@@ -39,10 +45,13 @@ pub fn row(oid: u32) -> Option<&'static TypeRow> {
 
 /// Learns the types among a database's objects that are not known as they are now.
 pub fn learn(catalog: &CatalogSnapshot) {
+    let database = catalog.searched().database;
     let new: Vec<&Object> = {
         let learned = LEARNED.read().unwrap_or_else(PoisonError::into_inner);
+        let latest = learned.latest.get(&database);
         let is_new = |object: &&Object| {
-            learned.objects.get(&object.id).map_or(object.kind == ObjectKind::Type, |known| known != *object)
+            let is_missing = object.kind == ObjectKind::Type && latest.is_none_or(|ids| !ids.contains(&object.id));
+            is_missing || learned.objects.get(&object.id).is_some_and(|known| known != *object)
         };
         PARTS.into_iter().flat_map(|kind| catalog.of_kind(kind)).filter(is_new).collect()
     };
@@ -64,8 +73,9 @@ pub fn learn(catalog: &CatalogSnapshot) {
     for called in crate::callable::with_callees(functions, catalog) {
         make(called.id, catalog, &mut names, &mut made);
     }
-    pg::types::learn(catalog.searched().database, &names);
     let mut learned = LEARNED.write().unwrap_or_else(PoisonError::into_inner);
+    pg::types::learn(database, &names);
+    learned.latest.insert(database, catalog.of_kind(ObjectKind::Type).map(|object| object.id).collect());
     learned.objects.extend(made.into_iter().chain(new.iter().map(|object| (object.id, Object::clone(object)))));
     for object in new {
         for found in pg::types::of_object(object.id) {

@@ -12,10 +12,9 @@ use sql::{
     types::Datum,
 };
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, create_types, gateway, local, rows};
 
-const SCHEMA: &str = "CREATE DOMAIN positive AS int CHECK (VALUE > 0);
-    CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
+const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
     CREATE TABLE whole (id int PRIMARY KEY, u int, late int, n int NOT NULL CONSTRAINT small CHECK (n < 9),
         p int CONSTRAINT link REFERENCES parent, d positive) PARTITION BY RANGE (id);
     CREATE TABLE t PARTITION OF whole FOR VALUES FROM (0) TO (100);
@@ -35,6 +34,7 @@ impl Database {
         let local = local();
         let gateway = gateway(&local).await;
         let mut database = Database { session: connect(&gateway), other: connect(&gateway), local };
+        create_types(&mut database.session).await;
         for statement in schema.split(';') {
             database.run(statement).await;
         }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sql::{Session, SqlResult, Step};
 use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{TYPES, connect, create_types, gateway, local, rows};
 
 /// So many rows into a blank table are a bulk load.
 const MANY: usize = 10_001;
@@ -45,13 +45,13 @@ const CONSTRAINTS: [Constraint; 18] = [
     ("t (id int PRIMARY KEY, v int, g int GENERATED ALWAYS AS (v + 0) STORED REFERENCES parent)", "int", Some("0"), "23503", Class::Computed),
     ("t (id int PRIMARY KEY, v int, g int GENERATED ALWAYS AS (abs(v)) STORED UNIQUE DEFERRABLE)", "int", Some("-1"), "23505", Class::Computed),
     ("t (id int PRIMARY KEY, v positive)", "positive", Some("0"), "23514", Class::Computed),
-    ("t (id int PRIMARY KEY, v positive)", "positive", None, "23502", Class::Computed),
+    ("t (id int PRIMARY KEY, v required)", "required", None, "23502", Class::Computed),
     ("t (id int PRIMARY KEY, v boxed)", "boxed", Some("(0)"), "23514", Class::Computed),
     ("t (id int PRIMARY KEY, v positive[])", "positive[]", Some("{0}"), "23514", Class::Computed),
 ];
 
-const SETUP: &str = "CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0); CREATE TYPE boxed AS (n positive);
-    CREATE TABLE parent (id int PRIMARY KEY, twin int, UNIQUE (id, twin)); INSERT INTO parent VALUES (1, 1), (2, 2);
+const SETUP: &str =
+    "CREATE TABLE parent (id int PRIMARY KEY, twin int, UNIQUE (id, twin)); INSERT INTO parent VALUES (1, 1), (2, 2);
     CREATE ROLE guest";
 
 /// A way of writing. In its statements `$V` is the last row's value as a literal, `$FIRST` the value of row 1, `$T` their type and `$N` the last id.
@@ -153,9 +153,11 @@ impl Way {
         let (paths, local) = (PathLog::default(), local());
         let _subscribed = tracing::subscriber::set_default(paths.clone());
         let mut session = connect(&gateway(&local).await);
-        rows(&mut session, SETUP).await.expect("the types and the parent");
+        create_types(&mut session).await;
+        rows(&mut session, SETUP).await.expect("the parent");
         let mut faults = Vec::new();
         for constraint in CONSTRAINTS {
+            let _types = if constraint.1 == "int" { None } else { Some(TYPES.read().await) };
             faults.extend(self.faults(&mut session, constraint, &paths).await);
         }
         self.prepare(&mut session, CONSTRAINTS[0]).await;
