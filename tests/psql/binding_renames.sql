@@ -22,7 +22,6 @@ CREATE RULE r AS ON INSERT TO t DO ALSO INSERT INTO log (n, m) VALUES (f(NEW.a),
 CREATE FUNCTION put(k int) RETURNS int BEGIN ATOMIC INSERT INTO log (n, m) VALUES (f(k), 'sad'); UPDATE log SET n = n + 1 WHERE log.n = k RETURNING n; END;
 CREATE FUNCTION logged() RETURNS TABLE (n int, m mood) BEGIN ATOMIC SELECT * FROM log ORDER BY 1; END;
 COMMENT ON FUNCTION f IS 'kept';
-COMMENT ON RULE r ON t IS 'kept too';
 ALTER FUNCTION f STRICT;
 
 ALTER FUNCTION f RENAME TO g;
@@ -58,7 +57,7 @@ SELECT * FROM logged();
 TABLE u ORDER BY 1;
 TABLE locking ORDER BY 1;
 SELECT w.* FROM w LEFT JOIN v ON true ORDER BY 1;
-\sv w
+SELECT pg_get_viewdef('w');
 SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'u'::regclass ORDER BY conname;
 SELECT pg_get_indexdef('t_index'::regclass), pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'u'::regclass ORDER BY adnum;
 DROP FUNCTION f;

@@ -72,10 +72,6 @@ impl Default for Searched {
 }
 
 impl Searched {
-    /// No schema: every name has to be said in full.
-    pub fn nowhere(&self) -> Self {
-        Searched { path: Arc::new([]), temporary: "".into(), temporary_at: 0, builtins_at: 0, ..*self }
-    }
     /// The schema that a statement means by `pg_temp`, or any other.
     fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
         if schema == "pg_temp" { &self.temporary } else { schema }

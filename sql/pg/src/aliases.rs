@@ -24,7 +24,7 @@ pub(crate) fn schema(id: u32) -> String {
 }
 
 /// The comment that puts an object's alias schema on the search path of a text.
-pub(crate) fn marker(id: u32) -> String {
+pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
 struct Occurrence {
     id: u32,
     is_marker: bool,
-    /// The bytes of the whole comment, or of the name and its dot.
+    /// The bytes of the whole comment and the space before it, or of the name and its dot.
     range: Range<usize>,
 }
 
@@ -60,7 +60,8 @@ fn occurrences(text: &str) -> Vec<Occurrence> {
         if token == (start..end) && text[end..].starts_with('.') {
             found.push(Occurrence { id, is_marker: false, range: start..end + 1 });
         } else if start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/") {
-            found.push(Occurrence { id, is_marker: true, range: start - 2..end + 2 });
+            let space = usize::from(text[..start].ends_with(" /*"));
+            found.push(Occurrence { id, is_marker: true, range: start - 2 - space..end + 2 });
         }
     }
     found.dedup_by(|next, first| next.range.start < first.range.end);
@@ -85,7 +86,10 @@ pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
 
 /// A bound text for a copy of its database, whose objects have other ids.
 pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
-    replace(text, |old| if old.is_marker { marker(new_id(old.id)) } else { schema(new_id(old.id)) + "." })
+    replace(
+        text,
+        |old| if old.is_marker { format!(" {}", marker(new_id(old.id))) } else { schema(new_id(old.id)) + "." },
+    )
 }
 
 /// A bound text for clients. `qualifier` gives an object's real schema with a dot, or nothing.

@@ -10,6 +10,7 @@ use rupg_types::{Value, oid};
 
 use crate::{
     Facts, Names,
+    binding::BoundRules,
     compat::{column_definitions, function_alias, group_keys, volatile_keys, wait_policy},
     extensions::base_type,
     fifteen, fold,
@@ -196,15 +197,13 @@ impl Statement {
             return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         let (node, names) = said(parsed, names)?;
-        let products = rupg_analyze::query_rewrite(&node, &Here::naming(facts, &names)).map_err(fifteen::worded)?;
+        let rules = BoundRules::new(parsed.text(), &names, facts)?;
+        let products = rules.rewrite(&node).map_err(fifteen::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
-            let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
-                wait_policy::restore(
-                    rupg_analyze::analyze_product(product, here, &parameters)?,
-                    &product.stmt,
-                    names.catalog(),
-                )
+            let query = rules.analyse(|here| rupg_analyze::analyze_product(product, here, &parameters));
+            let analysed = Self::analysed(parsed, &names, facts, declared, |_| {
+                wait_policy::restore(query?, &product.stmt, names.catalog())
             })?;
             match &analysed.query.write {
                 Some(_) => Ok((analysed, product.sets_tag)),

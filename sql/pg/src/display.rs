@@ -77,6 +77,11 @@ impl<'a> Display<'a> {
             let Some(condition) = &trigger.qual else { continue };
             catalog.create_trigger(with_condition(trigger.clone(), self.stored(condition)?), true, &[])?;
         }
+        for table in self.names.catalog().relations() {
+            let Some(mut key) = table.partition_key.clone() else { continue };
+            key.exprs = key.exprs.map(|stored| self.stored(&stored)).transpose()?;
+            catalog.set_partition_key(table.oid, key)?;
+        }
         for (place, name) in self.operators.iter().enumerate() {
             catalog.set_next_oid(stand_in(place));
             catalog.create_operator(Operator::shell(name, PUBLIC, OWNER, 0, 0));

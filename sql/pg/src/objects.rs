@@ -481,6 +481,7 @@ impl Names {
         }
         let mut changed = Catalog::clone(self.catalog());
         let here = Here::naming(facts, self);
+        let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));
         let linked = extensions::linked(&parsed.node);
         let with_default = self.with_base_default(&parsed.node, facts);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
@@ -491,6 +492,7 @@ impl Names {
             return self.run_then_check(parsed, create, facts);
         }
         defined.result.map_err(fifteen::worded)?;
+        detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();

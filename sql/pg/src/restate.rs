@@ -5,7 +5,7 @@ use rupg_common::{Error, Result};
 
 use crate::{
     Address, Facts, Names, Object, ObjectKind, Shown, aliases,
-    dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TYPE},
+    dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_TRIGGER, PG_TYPE},
     domains::DomainChange,
     here::Here,
     oids::{self, object_of},
@@ -113,10 +113,6 @@ impl Names {
             PG_CONSTRAINT => {
                 let own = catalog.constraint(address.oid)?;
                 format!("CONSTRAINT {} ON DOMAIN {}", quoted(&own.name), name(Address::new(PG_TYPE, own.domain))?)
-            }
-            PG_REWRITE => {
-                let own = catalog.rule(address.oid)?;
-                format!("RULE {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
             }
             PG_TRIGGER => {
                 let own = catalog.trigger(address.oid)?;

@@ -17,9 +17,17 @@ use crate::{
 };
 
 impl CatalogSnapshot {
-    /// The role whose privileges count for what is read through a view.
+    /// The role whose privileges count: the owner of the view through which a relation is read, or else the user.
     fn reader(&self, through: Option<u32>) -> u32 {
-        through.map_or(self.user(), |view| self.securable(view).map_or(PUBLIC, |view| self.protection(&view).owner))
+        let Some(view) = through else { return self.user() };
+        let view = self.securable(view).or_else(|| self.materialized_view_of(view));
+        view.map_or(PUBLIC, |view| self.protection(&view).owner)
+    }
+
+    /// The materialized view whose query this hidden view holds. Only its owner reads that.
+    fn materialized_view_of(&self, view: u32) -> Option<Securable> {
+        let query = self.object(pg::oids::object_of(view)?).filter(|own| own.kind == pg::ObjectKind::Query)?;
+        Some(Securable::table(self.by_id(query.rule_of?)?))
     }
 
     /// Privileges on columns stand in for those that `role` lacks on the whole relation.
@@ -68,6 +76,9 @@ impl Authority for CatalogSnapshot {
             return Ok(());
         }
         let Some(relation) = self.securable(used.relation) else {
+            if self.materialized_view_of(used.relation).is_some_and(|view| self.protection(&view).owner == role) {
+                return Ok(());
+            }
             let error = denied(format!("permission denied for view {}", used.name));
             let hint = "Members of pg_monitor may read the views of the schema flaredb.";
             return Err(outside(if used.relation == 0 { error.with_hint(hint) } else { error }));

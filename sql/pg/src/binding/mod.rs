@@ -18,9 +18,11 @@ mod expression;
 mod object;
 mod references;
 mod rewrite;
+mod rules;
 mod sites;
 mod source;
 
 pub use expression::{TextKind, called_function, columns_of, has_subquery, needs_session, rename_column};
 pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
+pub(crate) use rules::BoundRules;

@@ -17,7 +17,7 @@ use crate::{
     Address, Facts, Names, Object, ObjectKind, aliases,
     here::Here,
     oids::{self, INLINE_CODE, PG_CATALOG, object_of, table_of},
-    parsed::{qualified, quoted},
+    parsed::{parse, qualified, quoted},
 };
 
 /// An object whose statements need no search path.
@@ -52,6 +52,9 @@ impl Names {
         }
         for (text, facts) in statements.iter().filter(|_| object.kind != ObjectKind::Operator) {
             let (old, facts) = (self.with_aliases(text)?, Facts::clone(facts).with_markers(text));
+            let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Here::naming(&facts, &old)));
+            let corrected = parsed.transpose()?.flatten();
+            let text = corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text());
             let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
             if !binder.is_implied() {
                 let (text, found) = binder.bind().map_err(|error| error.with_position(None))?;
@@ -119,7 +122,7 @@ impl Binder<'_> {
                 alter.relation.iter().for_each(|table| _ = rewriter.relation(table));
             }
             Node::CreateTrigStmt(_) => _ = self.trigger_function(&mut rewriter.source),
-            Node::RuleStmt(_) => {}
+            Node::RuleStmt(_) => rewriter.is_rule = true,
             _ => _ = self.subject(&mut rewriter, &own_name),
         }
         let options = match &self.tree {

@@ -52,6 +52,8 @@ pub(super) struct Rewriter<'a> {
     new: &'a Names,
     /// The text is an expression of one table, whose columns need no qualifier.
     pub is_of_table: bool,
+    /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
+    pub is_rule: bool,
     /// Old names that the text has lost. A result column may have been named after one.
     lost_names: BTreeSet<String>,
 }
@@ -59,7 +61,7 @@ pub(super) struct Rewriter<'a> {
 impl<'a> Rewriter<'a> {
     pub(super) fn new(source: Source<'a>, references: References, here: &'a Here<'a>, names: [&'a Names; 2]) -> Self {
         let (old, new) = (&**names[0].catalog(), names[1]);
-        Rewriter { source, references, here, old, new, is_of_table: false, lost_names: BTreeSet::new() }
+        Rewriter { source, references, here, old, new, is_of_table: false, is_rule: false, lost_names: BTreeSet::new() }
     }
 
     /// The bound text. Afterwards the thread has the types of the new catalog.
@@ -233,6 +235,7 @@ impl<'a> Rewriter<'a> {
         };
         let qualifier = match last - first {
             _ if self.is_of_table && !is_star => None,
+            0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
             0 => is_contested().then(|| quoted(&relation)),
             2 if source.word(first) != column.names.0 || relation == column.names.0 => {
                 Some(source.slice(first, first).to_owned())

@@ -13,6 +13,7 @@ pub(crate) mod nested_domains;
 pub(crate) mod number_syntax;
 pub(crate) mod only;
 pub(crate) mod regex_locale;
+pub(crate) mod renames;
 mod row_expansion;
 pub(crate) mod source;
 mod text_casts;

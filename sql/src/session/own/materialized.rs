@@ -1,17 +1,13 @@
 //! Materialized views: made and refreshed in one transaction, by the statements that fill any table.
 
-use std::sync::Arc;
-
 use catalog::{
     access::Securable,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
-    system::{functions, oids},
-    types::Datum,
 };
 use futures::future::BoxFuture;
 use pg::{
-    Shown,
+    aliases,
     ddl::{CreateTableAs, Refresh},
 };
 
@@ -90,11 +86,9 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // With all names in full, whatever the session searches.
-        let everywhere = Arc::new(snapshot.seen_from(snapshot.searched().nowhere()));
-        let query = functions::shown(&everywhere, Shown::View, &[Datum::Oid(oids::view(query.id))])?;
-        let Datum::Text(query) = query else { return Err(SqlError::internal(format!("{shown} has no query"))) };
-        let query = query.as_str().trim_end_matches(';');
+        // No word names the hidden view: only the marker brings it before the analyser.
+        let query =
+            format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         // The query runs as the view's owner, whoever asks for the refresh.

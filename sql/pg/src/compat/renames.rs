@@ -1,0 +1,40 @@
+//! rupg refuses to rename what a rule or a function's body names, because it cannot write their texts again. [Binding](crate::binding) can.
+
+use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_REWRITE, Rule};
+use rupg_common::Result;
+
+/// Rules and functions, with the dependencies that have been taken from them.
+pub(crate) struct Detached(Vec<(ObjRef, Vec<ObjRef>)>);
+
+/// Takes the dependencies of rules and functions out of the catalog.
+pub(crate) fn detach(catalog: &mut Catalog) -> Detached {
+    let rules = catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none());
+    let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);
+    let users = rules.map(|rule| ObjRef::new(PG_REWRITE, rule.oid)).chain(calls.map(|row| row.object));
+    let detached = Vec::from_iter(users.map(|user| {
+        let own = catalog.depends().iter().filter(|row| row.object == user && row.kind == DepKind::Normal);
+        (user, own.map(|row| row.referenced).filter(|used| used.class != PG_NAMESPACE).collect())
+    }));
+    detached.iter().for_each(|(user, _)| catalog.drop_depends_of(*user));
+    Detached(detached)
+}
+
+impl Detached {
+    /// Puts the dependencies back.
+    pub(crate) fn attach(self, catalog: &mut Catalog) -> Result<()> {
+        for (user, used) in self.0 {
+            if let Some(rule) = catalog.rule(user.oid).cloned() {
+                let Rule { name, relation, event, instead, qualified, text, path, .. } = rule;
+                catalog.create_rule(
+                    NewRule { name, relation, event, instead, qualified, text, path },
+                    true,
+                    &used,
+                    &[],
+                )?;
+            } else if let Some(function) = catalog.function(user.oid).cloned() {
+                catalog.replace_function(user.oid, function, &used)?;
+            }
+        }
+        Ok(())
+    }
+}
