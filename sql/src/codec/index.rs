@@ -22,7 +22,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, SpecialIndex},
+    descriptor::{Entries, IndexColumn, IndexDescriptor, PRIMARY_INDEX, PUBLIC_SCHEMA, SpecialIndex},
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     name::quoted,
@@ -171,7 +171,7 @@ impl Computed {
         Ok(Computed {
             keys: keys.into_iter().zip(index.keys.iter().map(|key| &key.expr)).map(key).collect(),
             predicate: simple.or_else(|| predicate.map(general)),
-            labels: index.keys.iter().map(|key| label(&key.expr)).collect(),
+            labels: index.keys.iter().map(|key| label(&key.expr, table)).collect(),
             inverted,
             definition: definition.map(|(keys, predicate)| IndexDefinition { keys, predicate, inverted }),
             calls_users,
@@ -362,10 +362,13 @@ impl IndexCodec {
     }
 }
 
-/// An expression as messages show it: in parentheses, unless it is a column or a call.
-fn label(text: &str) -> String {
+/// An expression as messages show it: in parentheses, unless it is a column or a call. Only `public` counts as searched.
+fn label(text: &str, table: &TableDescriptor) -> String {
     let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
-    let shown = pg::aliases::remove(text, |_| String::new());
+    let shown = pg::aliases::remove(text, |id| {
+        let function = table.family.callable.objects().iter().find(|own| own.id == id && own.schema != PUBLIC_SCHEMA);
+        function.map_or_else(String::new, |own| format!("{}.", quoted(&own.schema)))
+    });
     if is_column || pg::binding::called_function(text).is_some() { shown } else { format!("({shown})") }
 }
 
