@@ -7,13 +7,13 @@ insert into t select g, g % 10, null, (array['a', 'A', 'b', 'B', 'C'])[g % 5 + 1
 create view twice as select grp + 1 as a, grp + 1 as b from t where id = 1 group by grouping sets (a, b);
 create view buckets as select (random() * 20)::int k, (random() * 20)::int + 1 l from t group by 1 having (random() * 20)::int > 3;
 select row_number() over () from (values (1)) v group by 1;
-select 1 + rank() over (order by id) as r from t group by rollup (r);
+select 1 + rank() over (order by id) as r from t group by id, rollup (r);
 select exists (select sum(id) over () from t group by id, 1);
 create sequence s;
 select nextval('s') % 2, count(*) from t group by 1 order by 1;
 select currval('s');
 select n as a, n as b from (values (7)) v (n) group by a, rollup (b) order by 2;
-select grp as a, grp as b, grp as c, count(*) from t where grp = 1 group by cube (a, b), c order by 1, 2;
+select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d order by 1, 2;
 select * from twice order by 1, 2;
 select count(*) = count(distinct k), sum(n) from (select (random() * 20)::int k, count(*) n from t group by 1) s;
 select count(*) = count(distinct k), bool_and(k + 1 = l and k > 3) from buckets;
@@ -35,7 +35,7 @@ select lower(c), n from (select distinct c, grp / 100 n from t order by c desc, 
 select lower(c), n from (select distinct c, count(*) over (partition by grp) n from t order by c) s;
 set flaredb.compute_by = 'columns';
 select n as a, n as b from (values (7)) v (n) group by a, rollup (b) order by 2;
-select grp as a, grp as b, grp as c, count(*) from t where grp = 1 group by cube (a, b), c order by 1, 2;
+select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d order by 1, 2;
 select * from twice order by 1, 2;
 select count(*) = count(distinct k), sum(n) from (select (random() * 20)::int k, count(*) n from t group by 1) s;
 select count(*) = count(distinct k), bool_and(k + 1 = l and k > 3) from buckets;
@@ -61,6 +61,6 @@ with s as materialized (select distinct v from large limit 10) select count(*) f
 with s as (select v from large group by v order by count(*) desc limit 10) select count(*) from s where v in (table s);
 with s as (select v, row_number() over () n from large group by v) select count(*) from s a join s b using (v, n) where a.n <= 7;
 with s as (select distinct v from large limit 10), u as (table s) select count(*) from (table s except table u) d;
-with s as (select id from t order by id desc limit 3) select (select array_agg(id) from s), (select count(*) from s where id < 200), (table s limit 1);
+with s as (select id from t order by id desc limit 3) select (select array_agg(id) from s), (select count(*) from s where id < 200), (select id from s limit 1);
 with s as (select 1 / (id - 5) from t limit 100) select count(*) from s a, s b;
 with s as (select distinct v from large limit 10) delete from large where v in (table s) and v + 0 in (table s);

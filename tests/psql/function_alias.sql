@@ -59,6 +59,8 @@ begin
 end $$;
 select in_plpgsql('["x"]');
 do $$ begin raise notice '%', (select e from o() e); end $$;
+do $$ declare a int[] := '{1,2}'; begin raise notice '%', (select sum(u) from unnest(a) u (x)); end $$;
+select sum(u) from doc, jsonb_array_elements_text(labels) e, unnest(array[length(e)]) u (x);
 create role function_alias_reader;
 grant select on doc to function_alias_reader;
 alter table doc enable row level security;

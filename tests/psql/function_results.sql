@@ -10,6 +10,9 @@ select net, offer(), to_json(offer()), atomic_offer() from offer();
 create view offered as select * from offers();
 table offered;
 select offer('long');
+create type wrapper as (p price);
+create function wrapped() returns wrapper language sql as 'select offer()';
+select wrapped(), * from wrapped();
 -- Column definition lists.
 select * from unnest(array[row(1, 'x'::text), null]) u (a int, b text);
 select * from unnest(array[row(1)]) u (a int);

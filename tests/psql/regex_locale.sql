@@ -6,11 +6,11 @@ select 'É' ~* any ('{x,null}'), null ~* any ('{}'), 'É' ~* all (null), 'É'::c
 create table p (id serial, pattern text);
 insert into p (pattern) values ('é'), ('[à-ü]+'), ('[^é ]+'), ('\u00e9'), ('\w+'), ('\W'), ('[\W\d]'), ('[^\w-]'), ('\S+'), ('\s'),
   ('[[:upper:]]'), ('[[:alpha:]]+'), ('[[:punct:]]'), ('\m.'), ('.\M'), ('\yt'), ('\Yt'), ('[[:<:]].'), ('***=é-'), ('(?iq)été-'),
-  ('(?x) é t # [é'), ('[]é-]'), ('(?e)é+'), ('(t).*\1'), ('[А-Я]{2}');
+  ('(?x) é t # [é'), ('[]é-]'), ('(?e)é+'), ('[А-Я]{2}');
 select pattern, regexp_replace(s, pattern, '<\&>', 'g'), regexp_replace(s, pattern, '<\&>', 'gi'), s ~ pattern, substring(s from pattern)
   from p, (values ('Été-ßt 1€ яЖ')) v (s) order by id;
 select regexp_match('É.', 'é.', 'iq'), regexp_count('Éé', '(?i)é'), regexp_split_to_array('aÉb', '(?i)é'), 'é' similar to '\w';
-select regexp_matches('Éé', '(?i)é', 'g');
+select 'éaA' ~* '(a)\1', regexp_matches('Éé', '(?i)é', 'g');
 select * from regexp_split_to_table('é,ü', '\W');
 create domain word as text check (value ~ '^\w+$' and value = lower(value));
 create table t (s text check (s ~* any ('{é,ü}')), w word);

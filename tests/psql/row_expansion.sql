@@ -36,7 +36,7 @@ select by_name(s), atomic_body(s) from s;
 select by_number(s) from s;
 do $$ declare typed s%rowtype; begin
   select * into typed from s;
-  insert into log values (typed.*, 'rowtype');
+  insert into log values (typed.*, 'rowtype'), (typed.*, default);
 end $$;
 create table ruled (a int, b int);
 create rule copied as on insert to ruled do also insert into log values (new.*, 'rule');

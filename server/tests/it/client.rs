@@ -30,7 +30,7 @@ pub fn patient() -> DoorConfig {
 pub struct Port {
     pub door: Arc<SqlDoor>,
     pub address: std::net::SocketAddr,
-    node: GatewayConfig,
+    pub node: GatewayConfig,
 }
 
 impl Port {
@@ -50,7 +50,7 @@ impl Port {
         Self::open_on(self.node.clone(), patient()).await
     }
 
-    async fn open_on(node: GatewayConfig, config: DoorConfig) -> Port {
+    pub async fn open_on(node: GatewayConfig, config: DoorConfig) -> Port {
         let gateway = Gateway::new(node.clone());
         gateway.start().await.expect("the catalog is made");
         gateway.trust_until_password();

@@ -5,6 +5,7 @@ mod client;
 mod copy;
 mod extended;
 mod login;
+mod panics;
 mod sessions;
 mod simple;
 mod tls;

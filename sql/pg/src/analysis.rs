@@ -11,7 +11,7 @@ use rupg_types::{Value, oid};
 use crate::{
     Facts, Names,
     binding::BoundRules,
-    compat::{column_definitions, function_alias, group_keys, volatile_keys, wait_policy},
+    compat::{column_definitions, function_alias, group_keys, row_domains, volatile_keys, wait_policy},
     extensions::base_type,
     fifteen, fold,
     here::Here,
@@ -263,6 +263,7 @@ impl Statement {
         try_visit_mut(&mut query, |query| {
             function_alias::check(query)?;
             group_keys::check(query)?;
+            row_domains::check(query)?;
             query
                 .relations
                 .iter_mut()

@@ -497,7 +497,8 @@ pub(crate) fn values_of_sql(
     let (columns, rows) = run_sql(calls, function, types, arguments)?;
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
     // A column that is a row already is the value.
-    let builds = is_row(gives) && !matches!(columns.as_slice(), [one] if is_row(*one));
+    let builds =
+        is_row(gives) && !matches!(columns.as_slice(), [one] if *one == gives || (gives == RECORD && is_row(*one)));
     let value = |mut row: Vec<Value>| match builds {
         true => Value::Record(Box::new(Record { types: columns.clone(), values: row, names: None })),
         false if row.is_empty() => Value::Null,

@@ -30,7 +30,7 @@ pub(crate) fn arguments(
     let mut values = values.to_vec();
     for ((value, from), to) in values.iter_mut().zip(given).zip(&mut resolved) {
         match &*value {
-            _ if *to == oid::RECORD => *to = from,
+            _ if *to == oid::RECORD || types::is_polymorphic(*to) => *to = from,
             Value::Text(text) if from == oid::UNKNOWN => *value = session.input(*to, text, -1)?,
             _ if from == *to || value.is_null() => {}
             _ => cast([value], from, (*to, -1), session)?,

@@ -14,6 +14,7 @@ pub(crate) mod number_syntax;
 pub(crate) mod only;
 pub(crate) mod regex_locale;
 pub(crate) mod renames;
+pub(crate) mod row_domains;
 mod row_expansion;
 pub(crate) mod source;
 mod text_casts;

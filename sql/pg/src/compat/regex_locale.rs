@@ -70,6 +70,7 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
 pub(super) fn prevent_folding(tokens: &Tokens<'_>, edits: &mut Edits) {
     let is_string = |at: usize| tokens.all.get(at).is_some_and(|found| found.kind == token::SCONST);
     for at in (0..tokens.all.len()).filter(|at| is_string(*at) && !tokens.word(*at).is_ascii()) {
+        let at = if tokens.is(at + 1, &["::"]) && tokens.is(at + 2, &["text"]) { at + 2 } else { at };
         let operator = at + 1 + usize::from(tokens.is(at + 1, &["not"]));
         if tokens.is(operator, &["~", "~*", "!~", "!~*", "ilike"])
             && (is_string(operator + 1) || tokens.is(operator + 1, &["any", "all"]))

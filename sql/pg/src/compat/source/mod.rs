@@ -54,6 +54,16 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
         let row = |name: &str| RowVariable { name: name.to_owned(), columns: columns.clone(), is_expandable: true };
         scope.variables.extend(["new", "old"].map(row));
     }
+    if let Node::CreateFunctionStmt(function) = &statement {
+        for parameter in function.parameters.iter().flatten() {
+            if let Node::FunctionParameter(parameter) = parameter
+                && let (Some(name), Some(of)) = (&parameter.name, &parameter.argType)
+            {
+                let parts = Vec::from_iter(strings(&of.names).map(crate::parsed::quoted));
+                scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(of.arrayBounds.len())), false);
+            }
+        }
+    }
     let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default() };
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
     walk.edits
@@ -143,6 +153,10 @@ impl Walk<'_> {
     /// Walks a FROM item and makes it visible. The items of its own query begin at `level`.
     fn item(&mut self, mut item: Node, level: usize) {
         let (visible, before) = (item.clone(), self.scope.items.len());
+        let (is_call, mut has_subquery) = (matches!(item, Node::RangeFunction(_)), false);
+        if is_call {
+            each_node(&mut item, &mut |part| has_subquery |= matches!(part, Node::SubLink(_)));
+        }
         if let Node::JoinExpr(join) = &mut item {
             [join.larg.take(), join.rarg.take()].into_iter().flatten().for_each(|side| self.item(side, level));
         }
@@ -151,7 +165,8 @@ impl Walk<'_> {
         self.children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
-        self.scope.items.push(visible);
+        // The type of a call follows from its corrected arguments.
+        self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 
     fn select(&mut self, select: &mut SelectStmt, is_inserted: bool) {

@@ -54,6 +54,7 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     let types = if function.allargtypes.is_empty() { &function.argtypes } else { &function.allargtypes };
     function.argnames.iter().zip(types).for_each(|(name, of)| scope.declare(name, *of, true));
     trigger_row.into_iter().for_each(|of| ["new", "old"].into_iter().for_each(|name| scope.declare(name, of, true)));
+    declare_variables(&tokens, &mut scope);
     for name in &records {
         let columns = record_columns(name, &tokens, &scope).unwrap_or_else(|| vec![None]);
         scope.variables.push(RowVariable { name: name.clone(), columns, is_expandable: false });
@@ -118,6 +119,21 @@ fn fragment(tokens: &Tokens<'_>, start: usize, is_statement: bool) -> Option<Fra
         rupg_sql::parse_plpgsql_expr(&text).ok()?
     };
     Some(Fragment { tokens: start..end, text, tree })
+}
+
+/// Adds the variables of all DECLARE sections.
+fn declare_variables(tokens: &Tokens<'_>, scope: &mut Scope<'_>) {
+    for section in (0..tokens.all.len()).filter(|at| tokens.is(*at, &["declare"])) {
+        let mut at = section + 1;
+        while at < tokens.all.len() && !tokens.is(at, &["begin", "declare"]) {
+            let start = at + 1 + usize::from(tokens.is(at + 1, &["constant"]));
+            let end = tokens.until(start, &[":=", "=", "default", "not", "collate", "%"]);
+            if !tokens.is(end + 1, &["type"]) {
+                scope.declare_as(&tokens.name(at), &tokens.text[tokens.span(start..end)], true);
+            }
+            at = tokens.until(end, &[]) + 1;
+        }
+    }
 }
 
 /// The variables of type `record` that occur as `name.*`.

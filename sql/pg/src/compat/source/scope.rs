@@ -2,7 +2,7 @@
 //!
 //! The analyser cannot be asked in general: it fails on the uncorrected statement, and it needs the variables of PL/pgSQL.
 
-use rupg_analyze::{Env, Params, Target, figure_colname, types};
+use rupg_analyze::{Env, Params, Target, Variable, Variables, figure_colname, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeFunction, RangeVar, ResTarget, SelectStmt, WithClause};
 use rupg_types::oid;
@@ -26,6 +26,8 @@ pub(crate) struct Scope<'a> {
     /// The types of `$1`, `$2` and so on, where they are known.
     pub parameters: &'a [u32],
     pub variables: Vec<RowVariable>,
+    /// The names and types of all arguments and variables.
+    types: Vec<(String, u32)>,
     /// The visible items of FROM.
     pub items: Vec<Node>,
     /// The visible queries of WITH.
@@ -95,13 +97,25 @@ fn renamed(columns: Columns, aliases: &[Option<Node>]) -> Columns {
 impl<'a> Scope<'a> {
     /// The scope around a statement.
     pub(crate) fn new(env: &'a dyn Env, parameters: &'a [u32]) -> Self {
-        Scope { env, parameters, variables: Vec::new(), items: Vec::new(), queries: Vec::new() }
+        Scope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
     }
 
-    /// Adds a variable, if its type is composite.
+    /// Adds an argument or a variable. A name that is declared with two types gets neither, because blocks are not tracked.
     pub(crate) fn declare(&mut self, name: &str, of: u32, is_expandable: bool) {
+        if let Some(known) = self.types.iter_mut().find(|known| known.0 == name && known.1 != of) {
+            known.1 = oid::RECORD;
+            return self.variables.retain(|variable| variable.name != name);
+        }
+        self.types.push((name.to_owned(), of));
         let variable = self.fields(of).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable });
         self.variables.extend(variable);
+    }
+
+    /// The same for a type that is given as source text.
+    pub(crate) fn declare_as(&mut self, name: &str, type_name: &str, is_expandable: bool) {
+        if let Ok(Ok((of, _))) = rupg_analyze::parse_type(type_name, self.env) {
+            self.declare(name, of, is_expandable);
+        }
     }
 
     /// The innermost FROM item of this name.
@@ -269,7 +283,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Analyses one select-list item over the visible items. `None` if that fails, as it does with a variable of PL/pgSQL.
+    /// Analyses one select-list item over the visible items. `None` if that fails.
     fn analyze(&self, value: &Node) -> Option<Vec<Target>> {
         let target = ResTarget { val: Some(value.clone()), ..ResTarget::default() };
         let ctes = self.queries.iter().map(|query| Some(Node::CommonTableExpr(Box::new(query.clone())))).collect();
@@ -281,6 +295,27 @@ impl<'a> Scope<'a> {
         };
         let types = self.parameters.iter().map(|of| if *of == 0 { oid::UNKNOWN } else { *of }).collect();
         let parameters = Params { types, variable: self.parameters.is_empty() };
-        Some(rupg_analyze::analyze(&Node::SelectStmt(Box::new(select)), self.env, &parameters).ok()?.targets)
+        let select = Node::SelectStmt(Box::new(select));
+        let query = rupg_analyze::analyze(&select, self.env, &parameters)
+            .or_else(|_| rupg_analyze::analyze_with(&select, self.env, &Params::default(), self));
+        Some(query.ok()?.targets)
+    }
+}
+
+impl Variables for Scope<'_> {
+    fn column(&self, names: &[&str], _: Option<usize>) -> rupg_common::Result<Option<Variable>> {
+        let variable = self.types.iter().find(|known| names.first() == Some(&known.0.as_str())).map(|known| known.1);
+        let field = |row: u32, name: &&str| {
+            rupg_analyze::row_type_fields(self.env, row)?
+                .into_iter()
+                .find(|field| field.0 == *name)
+                .map(|field| field.1)
+        };
+        let found = variable.and_then(|row| names[1..].iter().try_fold(row, field));
+        Ok(found.map(|ty| Variable { param: 1, ty, typmod: -1 }))
+    }
+
+    fn param(&self, _: usize) -> Option<Variable> {
+        None
     }
 }

@@ -1,0 +1,23 @@
+//! A function in FROM that returns a domain over a composite type has the type's fields as columns. rupg gives it one column.
+
+use rupg_analyze::{ExprKind, Query, types};
+use rupg_common::Result;
+
+use crate::parsed::not_yet;
+
+/// 0A000 where one query level outputs that column, as `SELECT *` does.
+pub(crate) fn check(query: &Query) -> Result<()> {
+    for target in &query.targets {
+        let of = target.expr.ty;
+        if let ExprKind::Var(var) = target.expr.kind
+            && var.levels_up == 0
+            && let Some(function) = query.relations.get(var.relation).and_then(|relation| relation.function.as_ref())
+            && function.calls.iter().any(|(call, _)| call.ty == of)
+            && types::base(of) != of
+            && types::is_complex(types::base(of))
+        {
+            return Err(not_yet("a function in FROM that returns a domain over a composite type"));
+        }
+    }
+    Ok(())
+}
