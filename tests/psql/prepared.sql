@@ -71,3 +71,9 @@ INSERT INTO event VALUES (6, '2024-01-01 09:00', '02/03/2024');
 EXECUTE fixed (7); CREATE TABLE unrelated (); EXECUTE fixed (8); EXECUTE counted;
 CREATE INDEX ON event (day); EXECUTE fixed (9); EXECUTE counted;
 TABLE event ORDER BY id;
+
+-- A view or a sequence hides a table of its name further along the search path.
+SET search_path = empty, west;
+SELECT who FROM t WHERE id = 1; DELETE FROM t WHERE id = 1;
+DROP VIEW t; CREATE SEQUENCE t; SELECT who FROM t WHERE id = 1;
+TABLE west.t;

@@ -224,12 +224,16 @@ impl CatalogSnapshot {
     pub fn relation(&self, name: &RelationName) -> SqlResult<&Table> {
         self.resolve(name.schema.as_deref(), &name.name)
     }
+    /// The schema that a relation's name means: the given one, or the first in the search path with such a relation of any kind.
+    fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
+        match schema {
+            Some(schema) => Some(self.searched.meant(schema)),
+            None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
+        }
+    }
     /// A table by name, looked for in the search path when no schema is said; 42P01 when there is none.
     pub fn resolve(&self, schema: Option<&str>, name: &str) -> SqlResult<&Table> {
-        let found = match schema {
-            Some(schema) => self.table(self.searched.meant(schema), name),
-            None => self.searched.schemas().find_map(|schema| self.table(schema, name)),
-        };
+        let found = self.schema_of_relation(schema, name).and_then(|schema| self.table(schema, name));
         found.ok_or_else(|| match schema {
             Some(schema) => SqlError::undefined_table(&format!("{schema}.{name}")),
             None => SqlError::undefined_table(name),
@@ -321,11 +325,7 @@ impl CatalogSnapshot {
                 .filter_map(|id| self.sequence(id))
                 .find(|known| known.schema == inside && known.name == name)
         };
-        let found = match schema {
-            Some(schema) => inside(self.searched.meant(schema)),
-            None => self.searched.schemas().find_map(inside),
-        };
-        if let Some(found) = found {
+        if let Some(found) = self.schema_of_relation(schema, name).and_then(inside) {
             return Ok(found);
         }
         let taken = |schema: &str| self.has_relation(schema, name);
@@ -413,11 +413,7 @@ impl CatalogSnapshot {
     }
     /// A view by name, looked for in the search path when no schema is said.
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
-        let view = |schema: &str| self.named(ObjectKind::View, schema, name);
-        match schema {
-            Some(schema) => view(self.searched.meant(schema)),
-            None => self.searched.schemas().find_map(view),
-        }
+        self.named(ObjectKind::View, self.schema_of_relation(schema, name)?, name)
     }
     /// An operator class that an extension has made, looked for in the search path when no schema is said.
     pub fn operator_class(&self, method: &str, name: &RelationName) -> Option<&Object> {

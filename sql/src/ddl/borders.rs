@@ -11,7 +11,7 @@ use sqlparser::ast::Expr;
 
 use crate::{
     codec::table::TableCodec,
-    scalar::{Compiler, Env, ParamTypes},
+    scalar::{Compiler, Env, StatementInputs},
     statement::borders::Borders,
 };
 
@@ -47,7 +47,7 @@ fn key_columns(table: &TableDescriptor) -> SqlResult<Vec<&ColumnDescriptor>> {
 }
 
 fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
-    let compiled = Compiler::new(ParamTypes::default()).assigned(expr, column.column_type, &column.name);
+    let compiled = Compiler::new(StatementInputs::default()).assigned(expr, column.column_type, &column.name);
     let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
     match scalar.eval(env)? {
         Datum::Null => {

@@ -17,7 +17,7 @@ use super::Pending;
 use crate::{
     descriptor_cache::DescriptorCache,
     row_engine::Expression,
-    scalar::{self, Compiler, Env, ParamTypes, Scalar},
+    scalar::{self, Compiler, Env, Scalar, StatementInputs},
 };
 
 /// A compiled constraint.
@@ -104,7 +104,7 @@ pub fn described(
 /// Compiles a bound condition. 42804 for an expression of another type.
 pub fn compile(text: &str, table: &TableDescriptor) -> SqlResult<Scalar> {
     let simple =
-        scalar::stored(text).and_then(|expr| Compiler::over(table, None, ParamTypes::default()).expr(&expr).ok());
+        scalar::stored(text).and_then(|expr| Compiler::over(table, None, StatementInputs::default()).expr(&expr).ok());
     match simple.filter(|typed| typed.column_type.pg_type == PgType::Bool) {
         Some(typed) => Ok(typed.scalar),
         None => Ok(Scalar::General(Arc::new(Expression::check(text, table)?))),

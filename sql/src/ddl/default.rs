@@ -12,7 +12,7 @@ use super::Pending;
 use crate::{
     descriptor_cache::DescriptorCache,
     row_engine::Expression,
-    scalar::{self, Compiler, ParamTypes, Scalar},
+    scalar::{self, Compiler, Scalar, StatementInputs},
 };
 
 /// Binds the new default or generation expression of the column at this position. Errors are PostgreSQL's.
@@ -41,7 +41,8 @@ pub fn bind(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlRes
 
 /// Compiles a column's bound DEFAULT; `callable` is its table's.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
-    let simple = |expr| Compiler::new(ParamTypes::default()).assigned(&expr, column.column_type, &column.name).ok();
+    let simple =
+        |expr| Compiler::new(StatementInputs::default()).assigned(&expr, column.column_type, &column.name).ok();
     let general = || Ok(Scalar::General(Arc::new(Expression::default(text, column, callable)?)));
     scalar::stored(text).and_then(simple).map_or_else(general, Ok)
 }

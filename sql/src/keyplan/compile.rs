@@ -15,7 +15,7 @@ use sqlparser::ast::{
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access};
 use crate::{
     dml::{Projection, Target, identity, returning::mark},
-    scalar::{Compiler, ParamTypes, Refusal, Scalar, assignment},
+    scalar::{Compiler, Refusal, Scalar, StatementInputs, assignment},
     statement::{
         identifier::{folded, relation_name},
         row_lock::{self, RowLockClause},
@@ -33,7 +33,7 @@ pub struct Compiled {
 type Result<T> = std::result::Result<T, Refusal>;
 
 /// Compiles a statement with the parameters that the client declared.
-pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
     match statement {
         _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(Refusal::Unknown),
         Statement::Query(query) => read(query, catalog, params),
@@ -84,7 +84,7 @@ pub(super) fn one_table<'q>(
     plain_table(from, catalog).map(|(table, alias)| (&**select, table, alias))
 }
 
-fn read(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
     let (select, table, alias) = one_table(query, catalog)?;
     if select.distinct.is_some() {
         return Err(Refusal::Unknown);
@@ -294,7 +294,7 @@ pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     }
 }
 
-fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
     check_insert(insert)?;
     if insert.on.is_some() {
         return Err(Refusal::Unknown);
@@ -352,8 +352,8 @@ pub fn returning(
     table: &Table,
     alias: Option<String>,
     items: Option<&[SelectItem]>,
-    params: ParamTypes,
-) -> Result<(Option<Projection>, ParamTypes)> {
+    params: StatementInputs,
+) -> Result<(Option<Projection>, StatementInputs)> {
     let Some(items) = items else { return Ok((None, params)) };
     let mut compiler = Compiler::over(table, alias, params);
     let projection = Projection::compile(&mut compiler, table, items)?;
@@ -414,7 +414,7 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
     Ok(targets)
 }
 
-fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
     if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
         return Err(Refusal::Unknown);
     }
@@ -437,7 +437,7 @@ fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: ParamTypes) -
     modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
 }
 
-fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: ParamTypes) -> Result<Compiled> {
+fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let [from] = from.as_slice() else { return Err(Refusal::Unknown) };
     if delete.using.is_some() || delete.limit.is_some() || !delete.tables.is_empty() || !delete.order_by.is_empty() {

@@ -38,7 +38,7 @@ use crate::{
     dml::{Projection, Target, returning::mark},
     query::scan::{bounds::Spans, by_index::may_be_gone},
     row_engine::FIRST_BYTES,
-    scalar::{Compiler, Env, ParamTypes, Scalar},
+    scalar::{Compiler, Env, Scalar, StatementInputs},
     statement::identifier::folded,
     work::Work,
 };
@@ -96,7 +96,7 @@ fn is_plainly_ordered(column_type: ColumnType) -> bool {
 }
 
 /// Compiles a query that the row engine has accepted, and that calls no function of a user. `None` for another form.
-pub fn compile(query: &Query, catalog: &CatalogSnapshot, params: ParamTypes) -> Option<ShortRead> {
+pub fn compile(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Option<ShortRead> {
     let (select, table, alias) = compile::one_table(query, catalog).ok().filter(|_| query.locks.is_empty())?;
     let mut compiler = Compiler::over(&table, alias, params);
     let selection = access::select(&mut compiler, &table, select.selection.as_ref()).ok()?;

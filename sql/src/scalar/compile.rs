@@ -56,18 +56,18 @@ pub struct Typed {
     pub column_type: ColumnType,
 }
 
-/// Types of a statement's parameters: what the client said, and what their places say.
+/// How a statement takes values in: the types of its parameters, declared or inferred, and the settings for its literals.
 #[derive(Clone, Debug, Default)]
-pub struct ParamTypes {
+pub struct StatementInputs {
     types: Vec<PgType>,
     /// What literals are read with. `None`: those that depend on a session are read at each run.
     settings: Option<FormatSettings>,
 }
 
-impl ParamTypes {
+impl StatementInputs {
     /// From what the client said; `Unknown` is "find out".
     pub fn new(declared: &[PgType], settings: Option<FormatSettings>) -> Self {
-        ParamTypes { types: declared.to_vec(), settings }
+        StatementInputs { types: declared.to_vec(), settings }
     }
     /// The type of a parameter so far.
     fn get(&mut self, at: usize) -> PgType {
@@ -87,7 +87,7 @@ pub struct Compiler<'a> {
     /// The table whose columns may be named, and its alias.
     table: Option<(&'a TableDescriptor, String)>,
     /// Parameters.
-    pub params: ParamTypes,
+    pub params: StatementInputs,
     /// Where nextval may be called: what is drawn for a row, in this order, stands in the place of the row.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
@@ -109,11 +109,11 @@ fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
 
 impl<'a> Compiler<'a> {
     /// For expressions without columns.
-    pub fn new(params: ParamTypes) -> Self {
+    pub fn new(params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: None, depth: 0 }
     }
     /// For expressions without columns that may draw from sequences.
-    pub fn drawing(catalog: &'a CatalogSnapshot, params: ParamTypes) -> Self {
+    pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
     }
     /// What has been drawn since the last call.
@@ -130,7 +130,7 @@ impl<'a> Compiler<'a> {
         Ok(typed(Scalar::Column(draws.len() - 1), PgType::Int8))
     }
     /// For expressions over rows of `table`, which the statement calls `alias`.
-    pub fn over(table: &'a TableDescriptor, alias: Option<String>, params: ParamTypes) -> Self {
+    pub fn over(table: &'a TableDescriptor, alias: Option<String>, params: StatementInputs) -> Self {
         let alias = alias.unwrap_or_else(|| table.name.clone());
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }

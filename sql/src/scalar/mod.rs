@@ -12,7 +12,7 @@ mod compile;
 mod function;
 mod stored;
 
-pub use compile::{Compiler, ParamTypes, Refusal, Typed, assignment};
+pub use compile::{Compiler, Refusal, StatementInputs, Typed, assignment};
 pub use function::Function;
 pub use stored::stored;
 

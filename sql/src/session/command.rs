@@ -34,7 +34,7 @@ use crate::{
     },
     dml::Isolation,
     notify::Change,
-    scalar::{Compiler, ParamTypes},
+    scalar::{Compiler, StatementInputs},
     statement::{
         InnerStatement, PrepareStatement,
         identifier::{folded, relation_name},
@@ -371,7 +371,7 @@ impl Session {
             return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
                 .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
         }
-        let mut compiler = Compiler::new(ParamTypes::default());
+        let mut compiler = Compiler::new(StatementInputs::default());
         let mut params = Vec::with_capacity(parameters.len());
         let now_us = self.gateway.config().clock.wall_us() as i64;
         let env = crate::scalar::Env { row: &[], params: &[], now_us, settings: &self.settings.format };

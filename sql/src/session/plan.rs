@@ -28,7 +28,7 @@ use crate::{
     },
     query::{self, normalise},
     row_engine::{RowChange, RowPlan},
-    scalar::{ParamTypes, Refusal},
+    scalar::{Refusal, StatementInputs},
     statement::{
         Command, CopyStatement, DeclareStatement, ExplainStatement, Moment, PrepareStatement, locate::locate, parse_one,
     },
@@ -418,7 +418,7 @@ impl StatementPlanner {
         // With parameters in places that want literals it may not even parse: then it has no key plan.
         let Ok(Command::Sql(statement)) = parse_one(&text) else { return None };
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        match compile::compile(&statement, catalog, ParamTypes::new(types, None)) {
+        match compile::compile(&statement, catalog, StatementInputs::new(types, None)) {
             Ok(compiled) if compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 Some(plan).filter(|plan| {
@@ -497,7 +497,7 @@ impl StatementPlanner {
         said: Said<'_>,
     ) -> SqlResult<StatementPlan> {
         self.compiled.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let inputs = |types: &[PgType]| ParamTypes::new(types, Some(values::input_settings(said.facts)));
+        let inputs = |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(said.facts)));
         match compile::compile(statement, catalog, inputs(said.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
@@ -552,7 +552,7 @@ fn short_read(
     statement: &Statement,
     plan: &StatementPlan,
     catalog: &CatalogSnapshot,
-    inputs: ParamTypes,
+    inputs: StatementInputs,
 ) -> Option<ShortRead> {
     let (Statement::Query(query), PlanKind::Rows(rows)) = (statement, &plan.kind) else { return None };
     if rows.calls || rows.volatile || rows.has_domain_parameters() || shows_names(plan) {

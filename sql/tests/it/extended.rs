@@ -80,6 +80,25 @@ async fn a_prepared_statement_is_planned_once() {
     assert_eq!(simple(&mut session, "show flaredb.planner_runs").await.unwrap()[0], before.to_string());
 }
 
+#[tokio::test]
+async fn bind_resolves_names_by_the_present_search_path() {
+    let gateway = gateway(&local()).await;
+    let mut session = connect(&gateway);
+    for tenant in ["east", "west"] {
+        simple(&mut session, &format!("create schema {tenant}; set search_path = {tenant}")).await.unwrap();
+        simple(&mut session, "create table t (k int primary key, v text)").await.unwrap();
+        simple(&mut session, &format!("insert into t values (1, '{tenant}')")).await.unwrap();
+    }
+    session.parse("s", "select v from t where k = $1", &[]).await.unwrap();
+    for tenant in ["west", "east", "west"] {
+        simple(&mut session, &format!("set search_path = {tenant}")).await.unwrap();
+        assert_eq!(prepared(&mut session, &[b"1"], Format::Text).await.unwrap(), [tenant, "SELECT 1"]);
+        let before = gateway.planner_runs();
+        prepared(&mut session, &[b"1"], Format::Text).await.unwrap();
+        assert_eq!(gateway.planner_runs(), before);
+    }
+}
+
 /// What was prepared while the transaction's own TRUNCATE was in sight goes to other rows than the table has after ROLLBACK.
 #[tokio::test]
 async fn a_statement_prepared_in_a_transaction_that_changed_the_table_outlives_its_rollback() {

@@ -44,6 +44,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["server"], "only server has sockets"),
+    ("sqlparser", &["sql"], "it reads key plans and transaction control; pg reads all DDL"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
     ("raft-engine", &["raftstore"], "one door to the disk"),
     ("raft", &["raftstore"], "nobody else knows how regions agree"),
