@@ -30,7 +30,11 @@ pub fn is_word_letter(letter: char) -> bool {
 
 /// The words of a text, as they are and in lower case.
 pub fn words(text: &str) -> BTreeSet<String> {
-    let words = text.split(|letter| !is_word_letter(letter)).filter(|word| !word.is_empty());
+    let words = text.split(|letter| !is_word_letter(letter));
+    // A dollar quote touches the first and the last word of its body, as in `$$INSERT INTO t TABLE u$$`.
+    let pieces =
+        words.clone().filter(|word| word.contains('$')).flat_map(|word| word.split('$').chain(word.split("$$")));
+    let words = words.chain(pieces).filter(|word| !word.is_empty());
     words.flat_map(|word| [word.to_owned(), word.to_lowercase()]).collect()
 }
 
