@@ -13,7 +13,7 @@ create sequence s;
 select nextval('s') % 2, count(*) from t group by 1 order by 1;
 select currval('s');
 select n as a, n as b from (values (7)) v (n) group by a, rollup (b) order by 2;
-select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d order by 1, 2;
+select q::text from (select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d) q order by 1;
 select * from twice order by 1, 2;
 select count(*) = count(distinct k), sum(n) from (select (random() * 20)::int k, count(*) n from t group by 1) s;
 select count(*) = count(distinct k), bool_and(k + 1 = l and k > 3) from buckets;
@@ -35,7 +35,7 @@ select lower(c), n from (select distinct c, grp / 100 n from t order by c desc, 
 select lower(c), n from (select distinct c, count(*) over (partition by grp) n from t order by c) s;
 set flaredb.compute_by = 'columns';
 select n as a, n as b from (values (7)) v (n) group by a, rollup (b) order by 2;
-select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d order by 1, 2;
+select q::text from (select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d) q order by 1;
 select * from twice order by 1, 2;
 select count(*) = count(distinct k), sum(n) from (select (random() * 20)::int k, count(*) n from t group by 1) s;
 select count(*) = count(distinct k), bool_and(k + 1 = l and k > 3) from buckets;
