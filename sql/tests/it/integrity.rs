@@ -12,7 +12,10 @@ use sql::{
     types::Datum,
 };
 
-use super::support::{connect, create_types, gateway, local, rows};
+use super::{
+    support::{connect, gateway, local, rows},
+    write_paths::create_types,
+};
 
 const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
     CREATE TABLE whole (id int PRIMARY KEY, u int, late int, n int NOT NULL CONSTRAINT small CHECK (n < 9),

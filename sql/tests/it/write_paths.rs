@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sql::{Session, SqlResult, Step};
 use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
-use super::support::{TYPES, connect, create_types, gateway, local, rows};
+use super::support::{connect, gateway, local, rows};
 
 /// So many rows into a blank table are a bulk load.
 const MANY: usize = 10_001;
@@ -53,6 +53,17 @@ const CONSTRAINTS: [Constraint; 18] = [
 const SETUP: &str =
     "CREATE TABLE parent (id int PRIMARY KEY, twin int, UNIQUE (id, twin)); INSERT INTO parent VALUES (1, 1), (2, 2);
     CREATE ROLE guest";
+
+/// While one test runs [`create_types`], the process may forget the later ones. Other tests hold this while they use them.
+static TYPES: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
+
+/// A process knows types by their ids, whatever their cluster. So all tests that need types begin with the same ones.
+pub async fn create_types(session: &mut Session) {
+    let create = "CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN required AS int NOT NULL;
+        CREATE TYPE boxed AS (n positive)";
+    let _alone = TYPES.write().await;
+    rows(session, create).await.expect("the types");
+}
 
 /// A way of writing. In its statements `$V` is the last row's value as a literal, `$FIRST` the value of row 1, `$T` their type and `$N` the last id.
 #[derive(Clone, Copy)]
@@ -111,7 +122,8 @@ impl Way {
             (_, Class::Linked | Class::Computed) if self.rows.1 == MANY => return None,
             ("rewrite", _) if is_generated || table.contains("PARTITION") => return None,
             ("key plan" | "copy" | "bulk load", Class::Computed) => "rows",
-            ("column stream", _) if self.rows.0 == 2 && (class == Class::Linked || is_generated) => "columns",
+            ("column stream" | "columns", _) if self.rows.0 == 2 && is_generated => "rows",
+            ("column stream", Class::Linked) if self.rows.0 == 2 => "columns",
             (path, _) => path,
         })
     }

@@ -68,14 +68,3 @@ pub async fn rows(session: &mut Session, sql: &str) -> SqlResult<Vec<Vec<String>
     }
     Ok(found)
 }
-
-/// While one test runs [`create_types`], the process may forget the later ones. Other tests hold this while they use them.
-pub static TYPES: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
-
-/// A process knows types by their ids, whatever their cluster. So all tests that need types begin with the same ones.
-pub async fn create_types(session: &mut Session) {
-    let create = "CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN required AS int NOT NULL;
-        CREATE TYPE boxed AS (n positive)";
-    let _alone = TYPES.write().await;
-    rows(session, create).await.expect("the types");
-}
