@@ -159,7 +159,10 @@ impl RowPlan {
     /// A plan over columns may exist: the statement is one part, reads only stored tables, and runs no function of a user.
     pub fn may_use_columns(&self) -> bool {
         let is_plain = matches!(&self.parts[..], [Part { apart: false, statement, .. }] if statement.is_plain());
-        is_plain && !self.calls && self.system.is_empty() && self.sequences.is_empty()
+        // Functions over columns do not know the triggers around their statement.
+        let needs_scope =
+            self.parts.iter().any(|part| part.statement.functions().any(|name| name == "pg_trigger_depth"));
+        is_plain && !needs_scope && !self.calls && self.system.is_empty() && self.sequences.is_empty()
     }
 
     /// The constraints of a domain apply to some parameter.

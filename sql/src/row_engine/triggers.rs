@@ -46,7 +46,7 @@ impl Queue {
 impl Run<'_> {
     /// Runs triggers now. Returns each row as they leave it.
     pub async fn fire(&self, firing: Firing) -> SqlResult<Vec<Option<Vec<Value>>>> {
-        if !self.names().has_triggers(&firing.event, firing.timing) {
+        if firing.rows.is_empty() || !self.names().has_triggers(&firing.event, firing.timing) {
             return Ok(firing.rows.into_iter().map(|(old, new)| new.or(old)).collect());
         }
         let links = self.links.clone().ok_or_else(|| SqlError::internal("a trigger fires outside of a transaction"))?;
@@ -163,7 +163,13 @@ impl<'a, 's> Triggers<'a, 's> {
             .map(Generated)
     }
 
-    async fn before(&self, rows: Vec<OldAndNew>) -> SqlResult<Vec<Option<Vec<Value>>>> {
+    async fn before(&self, mut rows: Vec<OldAndNew>) -> SqlResult<Vec<Option<Vec<Value>>>> {
+        // Generated columns are computed after the BEFORE triggers, which see NULL there.
+        for (at, (_, column)) in self.table.visible().enumerate() {
+            if column.generated.is_some() && self.has(Timing::BeforeRow) {
+                rows.iter_mut().filter_map(|(_, new)| new.as_mut()?.get_mut(at)).for_each(|value| *value = Value::Null);
+            }
+        }
         self.run.fire(Firing::of_rows(self.event.clone(), Timing::BeforeRow, rows)).await
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot,
     access::{Class, Securable},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
@@ -539,7 +539,9 @@ impl Session {
         owner::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
-        self.keep_changes(&before, pending, tag)?;
+        let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
+        self.check_tables_not_in_use(ddl, (&*before, &pending), tag)?;
+        self.keep_changes(pending)?;
         if alone.late_lock.is_some() {
             // A change that copies no rows has not taken the lock yet.
             self.lock_changed(&statement).await?;
@@ -552,27 +554,10 @@ impl Session {
         FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() }
     }
 
-    /// Makes a statement's changes those of the transaction. 55006 for a table whose deferred triggers have not fired.
-    fn keep_changes(&mut self, before: &CatalogSnapshot, pending: Pending, tag: &str) -> SqlResult<()> {
+    /// Makes a statement's changes those of the transaction.
+    fn keep_changes(&mut self, pending: Pending) -> SqlResult<()> {
         self.schema_changes += 1;
         let open = self.open(false)?;
-        // The rows of a deferred trigger have the columns that their table has now.
-        let is_changed = |table: &&Table| {
-            pending
-                .catalog
-                .by_id(table.id)
-                .is_none_or(|now| (&now.columns, now.storage_id) != (&table.columns, table.storage_id))
-        };
-        if let Some(table) =
-            open.deferred.lock().firing_tables().into_iter().filter_map(|id| before.by_id(id)).find(is_changed)
-        {
-            let message = format!(
-                "cannot {} \"{}\" because it has pending trigger events",
-                tag.replace("TRUNCATE TABLE", "TRUNCATE"),
-                table.name
-            );
-            return Err(SqlError::new(SqlState("55006"), message));
-        }
         // Also when nothing is left of what the transaction had changed.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));

@@ -25,6 +25,7 @@
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
 //! | `past` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
+//! | `tables_in_use` | DDL under the transaction's own cursors and deferred checks |
 //! | `extended` | the messages of the extended protocol |
 //! | `called` | functions that ask the session |
 //! | `sizes` | `pg_table_size` and its kin |
@@ -68,6 +69,7 @@ mod start_options;
 pub mod step;
 mod table_locks;
 mod tables;
+mod tables_in_use;
 mod temporary;
 mod transaction;
 mod triggers;

@@ -87,6 +87,16 @@ impl Deferred {
         self.checks.is_empty() && self.firings.is_empty()
     }
 
+    /// The ids of the tables whose written rows wait for the check of a foreign key.
+    pub fn foreign_key_tables(&self) -> BTreeSet<u32> {
+        let table = |check: &Check| match &check.subject {
+            Subject::Row { .. } => Some(check.child),
+            Subject::Parent { holder, .. } => Some(*holder),
+            _ => None,
+        };
+        self.checks.iter().filter_map(table).collect()
+    }
+
     /// The ids of the tables whose triggers wait.
     pub fn firing_tables(&self) -> BTreeSet<u32> {
         self.firings

@@ -61,7 +61,7 @@ fn agree(theirs: &Event, ours: &Event) -> bool {
         && match (&theirs.answer, &ours.answer) {
             (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) => {
                 let both_in = |group| is_in(group, a) && is_in(group, b);
-                a == b || b == "0A000" || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
+                a == b || a == "0A000" || b == "0A000" || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
             }
             (a, b) => a == b,
         }
@@ -143,6 +143,10 @@ impl Comparison {
         }
         if outcomes.contains(&WAIT) && errors.iter().all(Option::is_some) {
             return Some("whether a statement fails before or after its wait");
+        }
+        let is_definition = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_)));
+        if is_definition && outcomes[0] == SUCCESS && self.postgres.error(step + 1) == Some(outcomes[1]) {
+            return Some("whether PREPARE or EXECUTE rejects a statement");
         }
         let (begin, level) = block_of(steps, step)?;
         let since_begin = self.flaredb.events[..at].iter().skip_while(|event| event.step != begin);

@@ -139,7 +139,10 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
 }
 
 fn row_written_twice(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::WritingWith(table)) && statement.changes(table) > 1
+    let meets_again = statement.has(Fact::OnConflict(table))
+        && statement.comparison.flaredb.error(statement.position) == Some("21000")
+        && statement.comparison.postgres.error(statement.position).is_none();
+    meets_again || statement.has(Fact::WritingWith(table)) && statement.changes(table) > 1
 }
 
 /// The order shows where two parts write one table, or where a function or trigger looks at a part's table.

@@ -92,7 +92,7 @@ impl Generator {
 
     fn on_conflict(&self, target: &Relation) -> Tree {
         choose!(self;
-            2 => sql!(" ON CONFLICT DO NOTHING"),
+            2 => sql!(if target.has_deferrable_key { "" } else { " ON CONFLICT DO NOTHING" }),
             1 if !target.keys.is_empty() => sql!(" ON CONFLICT ({}) DO NOTHING", self.pick(&target.keys)),
             4 if !target.keys.is_empty() => sql!(
                 " ON CONFLICT ({}) DO UPDATE SET {}{}",

@@ -120,6 +120,8 @@ struct Relation {
     kind: RelationKind,
     /// The columns that have a unique constraint which is not deferrable.
     keys: Vec<&'static str>,
+    /// A deferrable key makes ON CONFLICT without a target invalid.
+    has_deferrable_key: bool,
 }
 
 struct Generator {

@@ -109,7 +109,8 @@ impl Generator {
     fn create_table(&mut self, table: TableId) {
         let is_partitioned = self.chance(self.share(Feature::Partitions, 65));
         let kind = if is_partitioned { RelationKind::PartitionedTable } else { RelationKind::Table };
-        let mut relation = Relation { name: format!("t{table}"), table, kind, keys: Vec::new() };
+        let mut relation =
+            Relation { name: format!("t{table}"), table, kind, keys: Vec::new(), has_deferrable_key: false };
         let mut elements = Vec::from_iter(self.columns().into_iter().map(|column| self.column_definition(column)));
         if self.chance(12) {
             elements.push(sql!("g int GENERATED ALWAYS AS ({}) STORED", self.integer("")));
@@ -122,6 +123,7 @@ impl Generator {
             if self.chance(percent) {
                 let deferral = if self.chance(5) { self.deferral() } else { "" };
                 relation.keys.extend(deferral.is_empty().then_some(column));
+                relation.has_deferrable_key |= !deferral.is_empty();
                 elements.push(sql!("{} ({}){}", constraint, column, deferral));
             }
         }
@@ -151,7 +153,13 @@ impl Generator {
                 &relation.name
             ));
             self.emit(self.initial_rows(&name));
-            self.relations.push(Relation { name, table, kind: RelationKind::InheritanceChild, keys: Vec::new() });
+            self.relations.push(Relation {
+                name,
+                table,
+                kind: RelationKind::InheritanceChild,
+                keys: Vec::new(),
+                has_deferrable_key: false,
+            });
         }
     }
 
