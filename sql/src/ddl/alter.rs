@@ -313,10 +313,10 @@ impl Altering<'_> {
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
+        check_unused(&pending.catalog, table, at)?;
         if from == to && using.is_none() {
             return Ok(());
         }
-        check_unused(&pending.catalog, table, at)?;
         let column = &table.columns[at];
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
             let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };

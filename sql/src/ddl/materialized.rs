@@ -100,6 +100,10 @@ async fn keep(
     let notices = object::define(gateway, pending, &text, facts).await?;
     let made = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
     let made = made.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
+    if made.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
+        let message = "materialized views must not use temporary tables or views";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
     let kept = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*made).clone() };
     pending.put_object(Arc::new(kept));
     Ok(notices)

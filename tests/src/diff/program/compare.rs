@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use super::{
     Fact,
     server::{Event, INSPECTOR, Trace},
-    step::{Isolation, block_of},
+    step::{Isolation, Step, block_of},
 };
 use crate::diff::answer::Answer;
 
@@ -145,10 +145,28 @@ impl Comparison {
             return Some("whether a statement fails before or after its wait");
         }
         let is_definition = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_)));
-        if is_definition && outcomes[0] == SUCCESS && self.postgres.error(step + 1) == Some(outcomes[1]) {
+        let fails_next = match outcomes {
+            [SUCCESS, state] => self.postgres.error(step + 1) == Some(state),
+            [state, SUCCESS] => self.flaredb.error(step + 1) == Some(state),
+            _ => false,
+        };
+        if is_definition && fails_next {
             return Some("whether PREPARE or EXECUTE rejects a statement");
         }
         let (begin, level) = block_of(steps, step)?;
+        // PostgreSQL takes a block's snapshot before its first statement waits for a table lock, and FlareDB after the wait.
+        let is_own = |other: &Step| other.session == steps[step].session;
+        let first = (begin + 1..=step).find(|&position| is_own(&steps[position]))?;
+        let has_waited = self.postgres.has_waited(first) && self.flaredb.has_waited(first);
+        let locks_table = |position: usize| {
+            let is_strong =
+                steps[position].tree.facts().iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
+            let ends = |later: &Step| later.session == steps[position].session && later.ends_block();
+            is_strong && block_of(steps, position).is_some() && !steps[position..first].iter().any(ends)
+        };
+        if level != Isolation::ReadCommitted && has_waited && (0..first).any(locks_table) {
+            return Some("whether a snapshot is taken before or after the wait for a table lock");
+        }
         let since_begin = self.flaredb.events[..at].iter().skip_while(|event| event.step != begin);
         let mut others =
             since_begin.map(|event| &steps[event.step]).filter(|other| other.session != steps[step].session);

@@ -131,6 +131,11 @@ impl Run<'_> {
         self.summary.lock().count(&comparison, seed);
         let mut verdict = tester.verdict(&program, &comparison).await?;
         if matches!(verdict, Verdict::Different(..)) {
+            let reference = tester.reference(&program).await?;
+            if tester.compare(&program, reference).await?.verdict() != verdict {
+                self.fail(seed, "a difference that does not repeat", &comparison.script());
+                return Ok(());
+            }
             let mut shrinker = Shrinker::new(tester, program, comparison);
             shrinker.isolate().await?;
             if self.options.shows_known || known::kind(&shrinker.comparison, &self.known_kinds).is_none() {
