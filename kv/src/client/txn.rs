@@ -12,7 +12,10 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use proto::{KeyRange, StoreId, Timestamp, wire::Mutation};
+use proto::{
+    KeyRange, StoreId, Timestamp,
+    wire::{Mutation, RowLockMode},
+};
 use raftstore::Instant;
 
 use crate::{Error, planted::Planted};
@@ -21,7 +24,7 @@ use super::{
     Client, KnownReads, RoundTrips,
     buffer::{self, Buffer, NEWEST, Own},
     commit::{self, CommitJob, Reads},
-    held::{HeldRows, Proof},
+    held::{Downgrade, HeldRows, Proof},
     in_use::Use,
     marks::Mark,
     near::Source,
@@ -93,8 +96,8 @@ impl Twin {
     }
 }
 
-/// A place in a transaction's row locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A place in a transaction's row locks. The default is the place before all of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockPlace(usize);
 
 /// A transaction. Shared by the parts of a query: cheap to clone, and all methods take `&self`.
@@ -586,17 +589,18 @@ impl Txn {
         let reads = (spans, ending.locks.newest());
         let client = &self.inner.client;
         if mutations.is_empty() {
-            return match proven.is_empty() {
-                true => Ok(self.inner.start_ts),
-                false => Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline()))
-                    .await
-                    .map(|()| self.inner.start_ts),
-            };
+            Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline())).await?;
+            ending.release().await;
+            return Ok(self.inner.start_ts);
         }
         let committed = self.commit_writes(mutations, proven.clone(), reads, options).await;
         if committed.is_ok() {
             // Where something was written the store has given the lock up by itself, or is about to.
             ending.locks.retain(&proven);
+            // The locks of foreign-key checks are not worth a round trip.
+            if proven.iter().any(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_some()) {
+                ending.release().await;
+            }
         }
         committed
     }
@@ -673,6 +677,12 @@ struct Ending<'a> {
 }
 
 impl Ending<'_> {
+    /// Gives the locks up and waits for the stores, so that a NOWAIT or SKIP LOCKED that follows does not meet them.
+    async fn release(&mut self) {
+        let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
+        Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
+    }
+
     /// Says in each write what its transaction saw of the row; and names the rows that are locked and not written, or guarded.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<Proof>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);

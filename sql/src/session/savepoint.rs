@@ -1,6 +1,6 @@
 //! SAVEPOINT, ROLLBACK TO, RELEASE: places in a transaction's writes, locks, and changes of the schema.
 //!
-//! A statement that fails behind a savepoint leaves the transaction standing as it was, so that ROLLBACK TO can go on with
+//! A statement that fails behind a savepoint leaves the transaction standing without the locks since, so that ROLLBACK TO can go on with
 //! it. How the schema goes back is told in [`crate::ddl::restore`].
 
 use std::sync::Arc;
@@ -69,6 +69,8 @@ impl Session {
         open.savepoints.push(Savepoint {
             name,
             place,
+            rows: txn.lock_place(),
+            unlocking: None,
             read_only,
             advisory,
             tables,
@@ -121,6 +123,10 @@ impl Session {
         let (State::Open(open) | State::Failed { kept: Some(open), .. }) = &mut self.transaction.state else {
             return Err(unknown(name));
         };
+        let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
+        if let Some(unlocking) = unlocking {
+            unlocking.await;
+        }
         open.savepoints.truncate(at + 1);
         let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
         self.portals.retain(|_, portal| {

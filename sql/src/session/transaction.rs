@@ -12,7 +12,10 @@ use catalog::{
     store,
     system::oids,
 };
-use futures::FutureExt;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
 use kv::{CommitOptions, DetachedRows, Floor, Txn};
 use parking_lot::Mutex;
 
@@ -78,6 +81,10 @@ pub(super) struct Savepoint {
     pub place: kv::Savepoint,
     /// The access mode at that time. RELEASE brings it back too.
     pub read_only: bool,
+    /// Of the row locks.
+    pub rows: kv::LockPlace,
+    /// The release of later row locks that an error has begun. It must end before rows are locked again.
+    pub unlocking: Option<Shared<BoxFuture<'static, ()>>>,
     /// Of the advisory locks.
     pub advisory: usize,
     /// Of the tables used, and of those locked in strong modes.
@@ -479,7 +486,8 @@ impl Session {
             State::Failed { .. } | State::Idle => return,
         };
         match std::mem::replace(&mut self.transaction.state, State::Idle) {
-            State::Open(open) if !open.savepoints.is_empty() => {
+            State::Open(mut open) if !open.savepoints.is_empty() => {
+                self.unlock_since_savepoint(&mut open);
                 self.transaction.state = State::Failed { explicit, kept: Some(open) };
                 return;
             }
@@ -489,6 +497,18 @@ impl Session {
         if explicit || !single {
             self.transaction.state = State::Failed { explicit, kept: None };
         }
+    }
+
+    /// An error ends the innermost subtransaction at once, so its locks do not wait for ROLLBACK TO.
+    fn unlock_since_savepoint(&self, open: &mut Open) {
+        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
+        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
+        savepoint.unlocking = Some(unlocking.clone());
+        self.gateway.config().spawn.spawn(unlocking.boxed());
+        self.backend.advisory.end_since(savepoint.advisory);
+        self.transaction.fence.end_since(used);
+        self.transaction.tables.end_since(locked);
     }
 
     fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
