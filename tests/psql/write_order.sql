@@ -57,3 +57,6 @@ CREATE FUNCTION total() RETURNS int STABLE LANGUAGE sql AS 'SELECT sum(bal) FROM
 UPDATE acct SET bal = total() RETURNING *;
 CREATE FUNCTION two_more() RETURNS SETOF int LANGUAGE plpgsql AS 'BEGIN RETURN NEXT last_id() + 1; RETURN NEXT last_id() + 2; END';
 INSERT INTO acct SELECT * FROM two_more() RETURNING id;
+CREATE FUNCTION balance(int) RETURNS int LANGUAGE sql AS 'SELECT bal FROM acct WHERE id = $1';
+INSERT INTO acct VALUES (5, balance(1)), (6, balance(2)) RETURNING *;
+DELETE FROM acct WHERE id > 4 AND balance(1) > 0 RETURNING id;

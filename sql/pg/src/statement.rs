@@ -214,6 +214,13 @@ impl Statement {
         reads
     }
 
+    /// Some query of it has an aggregate, GROUP BY or ORDER BY.
+    pub fn aggregates_or_sorts(&self) -> bool {
+        let mut found = false;
+        visit(&self.query, &mut |query| found |= query.grouped || !query.sort.is_empty());
+        found
+    }
+
     /// It may call a function of a user once for each row. A set-returning call without a column among its arguments is made once.
     pub fn calls_users_per_row(&self) -> bool {
         let mut is_one = |expr: &Expr, _| match &expr.kind {

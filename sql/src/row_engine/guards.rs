@@ -67,14 +67,19 @@ impl FunctionAccess {
     }
 }
 
-/// Whether `plan` reads rows or columns that `change` writes.
+/// Whether `plan` reads a column that `change` assigns, or aggregates or sorts a table whose rows it adds or removes.
+///
+/// A plain lookup in such a table passes: policies and generators of unique codes make them, and seldom meet the written rows.
 fn reads(plan: &RowPlan, change: &RowChange) -> bool {
     let is_member = |oid: &u32| change.members.iter().any(|(member, _)| member == oid);
     let is_target = |oid: &u32| is_member(oid) || plan.families.get(oid).is_some_and(|all| all.iter().any(is_member));
     let assigned = || Vec::from_iter(change.assigned.iter().map(|at| change.table.columns[*at].name.clone()));
     plan.parts.iter().any(|part| {
         let mut targets = part.scans.iter().map(|scan| scan.table).filter(is_target);
-        targets.any(|oid| change.kind != WriteKind::Update || part.statement.reads_columns(oid, &assigned()))
+        targets.any(|oid| match change.kind {
+            WriteKind::Update => part.statement.reads_columns(oid, &assigned()),
+            _ => part.statement.aggregates_or_sorts(),
+        })
     })
 }
 
