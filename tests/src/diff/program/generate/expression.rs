@@ -46,7 +46,9 @@ impl Generator {
 
     /// An immutable expression without columns, as in a default or VALUES.
     pub(super) fn constant(&self, column: &str) -> Tree {
-        let literal = self.literal(column, self.chance(94));
+        let is_valid = self.chance(94);
+        // PostgreSQL checks the domains in a composite literal when it parses, and FlareDB when it runs. A cast makes both wait.
+        let literal = self.literal(column, is_valid) + if column == "pair" && !is_valid { "::text::pair" } else { "" };
         let has_functions = self.has(Feature::PureFunctions);
         choose!(self;
             12 => literal.into(),

@@ -119,7 +119,7 @@ impl Generator {
             2 if !(is_row && is_before) => log(self.observation(target)),
             1 => log(sql!(self.pick(&["current_user", "pg_trigger_depth()"])).with(Fact::RecordsCaller).or("NULL")),
             1 if is_row => sql!(
-                "DECLARE r record; BEGIN SELECT TG_OP AS op, NEW.s AS s INTO r; INSERT INTO log {}; END;",
+                "DECLARE r log; BEGIN SELECT TG_OP AS op, NEW.s AS s INTO r; INSERT INTO log {}; END;",
                 self.pick(&["VALUES (r.*)", "SELECT r.*"]),
             ),
             1 if is_row => sql!("IF NEW.n > 3 AND {} THEN RAISE 'rejected'; END IF;", self.predicate("NEW.").or("true")),
