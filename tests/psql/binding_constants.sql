@@ -48,3 +48,12 @@ SELECT pg_sleep(0.01);
 INSERT INTO n DEFAULT VALUES;
 SELECT a = at::timestamp, b = at, c = at::date + 1, d > at, e = at FROM n, made;
 INSERT INTO n (e) VALUES (now());
+
+-- Constants keep their types when their column gets another one.
+SET TimeZone = 'Asia/Tokyo';
+CREATE TABLE retyped (a timestamptz DEFAULT '2024-01-01' CHECK (a >= '2024-01-01'), b timestamp CHECK (b >= '2024-01-01 12:00'),
+  c bool DEFAULT 't', d numeric DEFAULT '1.6');
+ALTER TABLE retyped ALTER a TYPE timestamp, ALTER b TYPE date, ALTER c TYPE text, ALTER d TYPE int;
+INSERT INTO retyped (a) VALUES ('2023-12-31 20:00');
+INSERT INTO retyped (b) VALUES ('2024-01-01');
+INSERT INTO retyped DEFAULT VALUES RETURNING *;

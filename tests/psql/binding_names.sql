@@ -83,3 +83,15 @@ SELECT * FROM lists, joined;
 INSERT INTO words VALUES ('NO');
 ALTER TABLE words RENAME c TO d;
 SELECT * FROM lists, joined;
+
+-- Spelling makes no difference between the definitions of two tables.
+RESET search_path;
+CREATE TABLE spelled_one (a int CONSTRAINT k CHECK (a IN (1, 2)), g int GENERATED ALWAYS AS (a + 1) STORED);
+CREATE TABLE spelled_two (a int CONSTRAINT k CHECK ((A in (1,2))), g int GENERATED ALWAYS AS (a+1) STORED);
+CREATE TABLE spelled_heir () INHERITS (spelled_one, spelled_two);
+CREATE TABLE spelled (n int) PARTITION BY LIST (n);
+CREATE TABLE spelled_part (n int);
+CREATE INDEX ON spelled (n) WHERE n > 1;
+CREATE INDEX ON spelled_part (n) WHERE (N>1);
+ALTER TABLE spelled ATTACH PARTITION spelled_part DEFAULT;
+SELECT count(*) FROM pg_indexes WHERE tablename = 'spelled_part';

@@ -236,8 +236,11 @@ impl SpecialIndex {
 
     /// The index is in its table what `other` is in another table.
     pub fn is_like(&self, other: &SpecialIndex) -> bool {
-        (self.unique, self.entries, &self.keys, &self.predicate)
-            == (other.unique, other.entries, &other.keys, &other.predicate)
+        let shape = |index: &SpecialIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
+        let same = pg::binding::same_expression;
+        shape(self) == shape(other)
+            && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))
+            && self.predicate.iter().zip(&other.predicate).all(|(a, b)| same(a, b))
     }
 
     /// The statement that makes it on `table`, which may have had another name.

@@ -323,6 +323,9 @@ impl Altering<'_> {
             super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
         }
         let mut new = foreign_key::next(table);
+        if from.pg_type != to.pg_type {
+            super::expressions::keep_constants(&pending.catalog, &mut new, at)?;
+        }
         new.columns[at].column_type = to;
         new.annotate(Topic::Storage, column.id, None);
         let indexed = table.key.contains(&at)

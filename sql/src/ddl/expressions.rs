@@ -105,6 +105,18 @@ pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Se
     Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
 }
 
+/// Before a column gets another type: the constants of its default and of its checks keep the types that they have.
+pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+    let (id, column) = (table.id, table.columns[at].clone());
+    let default = table.columns[at].default.iter_mut().filter(|_| column.sequence.is_none());
+    let checks = table.checks.iter_mut().filter(|check| pg::binding::columns_of(&check.expr).contains(&column.name));
+    let checks = checks.map(|check| (TextKind::Expression, &mut check.expr));
+    for (kind, text) in default.map(|text| (column.assignment(), text)).chain(checks) {
+        *text = names::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()))?;
+    }
+    Ok(())
+}
+
 /// Binds the checks and the indexes over a column again, after ALTER COLUMN TYPE. As in PostgreSQL, their calls may find other overloads.
 pub fn follow_type(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let (retyped, catalog) = (table.clone(), &pending.catalog);

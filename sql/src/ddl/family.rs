@@ -126,7 +126,9 @@ fn with_inherited(
             }
         }
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
-        inherited.constraints.retain(|new| !all.constraints.contains(new) && !stays(new));
+        inherited
+            .constraints
+            .retain(|new| !all.constraints.iter().any(|known| same_constraint(known, new)) && !stays(new));
         all.constraints.extend(inherited.constraints);
         all.indexes.extend(inherited.indexes);
         if is_partition {
@@ -156,6 +158,15 @@ fn with_inherited(
         }
     }
     Ok((all, notices))
+}
+
+fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
+    match (one, other) {
+        (Constraint::Check(a), Constraint::Check(b)) => {
+            a.name == b.name && pg::binding::same_expression(&a.expr, &b.expr)
+        }
+        _ => one == other,
+    }
 }
 
 fn check_name(constraint: &Constraint) -> Option<&String> {
@@ -206,7 +217,7 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
         (Some(Ok(_)), Some(Err(what)), true) => {
             invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
         }
-        (Some(Ok(one)), Some(Ok(other)), false) if one == other => return Ok(()),
+        (Some(Ok(one)), Some(Ok(other)), false) if pg::binding::same_expression(&one, &other) => return Ok(()),
         (Some(Ok(_)), Some(Ok(_)), false) => {
             invalid(format!("column \"{name}\" inherits conflicting generation expressions"))
         }

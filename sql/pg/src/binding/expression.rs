@@ -4,7 +4,9 @@ use std::{borrow::Cow, collections::BTreeSet};
 
 use rupg_analyze::{Expr, node};
 use rupg_common::Result;
-use rupg_sql::nodes::{ColumnRef, Node};
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{ColumnRef, Equal, Node};
+use rupg_types::oid;
 
 use super::{
     references::{Collector, References, assigned, type_name},
@@ -18,7 +20,7 @@ use crate::{
     here::Here,
     oids::oid_of,
     own,
-    parsed::{name_of, not_yet, quoted},
+    parsed::{name_of, not_yet, qualified, quoted},
 };
 
 /// What a stored text is.
@@ -87,6 +89,13 @@ pub fn called_function(expression: &str) -> Option<String> {
         other => matches!(other, Node::FuncCall(_) | Node::CoalesceExpr(_) | Node::MinMaxExpr(_)),
     };
     is_call.then(|| rupg_analyze::figure_colname(Some(&call)))
+}
+
+/// Two bound expressions differ at most in spaces, parentheses and the case of their words.
+pub fn same_expression(one: &str, other: &str) -> bool {
+    let tree = |text: &str| TextKind::Expression.parse(text).ok().and_then(|(_, mut all)| all.pop());
+    let same_trees = || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other));
+    one == other || (aliases::ids(one) == aliases::ids(other) && same_trees())
 }
 
 /// A query stands in the expression.
@@ -190,6 +199,24 @@ impl Names {
         verified(rewrite.text.clone()).or_else(deparsed).ok_or_else(|| {
             not_yet("this use of a name in a stored expression").with_detail(format!("The expression is {text}."))
         })
+    }
+
+    /// A bound text whose quoted literals say their types, so that they keep them when a column gets another type. Strings stay bare.
+    pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str)) -> Result<String> {
+        let references = self.rewrite_text(Some(table), (kind, text), &Facts::without_path(), self)?.references;
+        let (statement, expressions) = kind.parse(text)?;
+        let (mut source, sites, catalog) = (Source::new(&statement)?, Sites::of(&expressions), self.catalog());
+        let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
+        for (location, type_oid) in references.literal_types {
+            let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
+            let name = own.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
+            let name = name.filter(|_| !matches!(type_oid, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::UNKNOWN));
+            let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
+            if let Some((at, name)) = at.zip(name) {
+                source.append(at, &format!("::{name} "));
+            }
+        }
+        Ok(source.finish()[kind.prefix().len()..].trim_end().to_owned())
     }
 
     /// The functions, operators, types and relations that a bound text of a table names. Built-in ones are among them.

@@ -22,7 +22,9 @@ mod rules;
 mod sites;
 mod source;
 
-pub use expression::{TextKind, called_function, columns_of, has_subquery, needs_session, rename_column};
+pub use expression::{
+    TextKind, called_function, columns_of, has_subquery, needs_session, rename_column, same_expression,
+};
 pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
 pub(crate) use rules::BoundRules;

@@ -1,6 +1,9 @@
 //! What the analyser makes of the names and the literals of a definition.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Params, Query, Var, Write, WriteKind};
 use rupg_catalog::{Catalog, PG_OPERATOR, PG_PROC, PG_TYPE};
@@ -70,6 +73,8 @@ pub(super) struct References {
     pub columns: Vec<ColumnUse>,
     pub parameters: Vec<usize>,
     pub literals: Vec<Literal>,
+    /// The type of each quoted literal, by its location.
+    pub literal_types: BTreeMap<usize, u32>,
     /// Some value is a text that ignores case.
     pub has_caseless_text: bool,
     /// All that the statement depends on, built-in objects too.
@@ -82,6 +87,7 @@ pub(super) struct Collector<'a> {
     here: &'a Here<'a>,
     catalog: &'a Catalog,
     literals: RefCell<Vec<Literal>>,
+    literal_types: RefCell<BTreeMap<usize, u32>>,
     found: References,
 }
 
@@ -103,6 +109,7 @@ impl Env for Collector<'_> {
     }
     fn input_at(&self, type_oid: u32, text: &str, type_mod: i32, location: Option<usize>) -> Result<Value> {
         let value = self.input(type_oid, text, type_mod)?;
+        self.literal_types.borrow_mut().extend(location.map(|location| (location, type_oid)));
         let input = builtin::type_by_oid(type_oid).and_then(|row| builtin::proc_by_oid(row.input));
         if let Some(location) = location.filter(|_| input.is_some_and(|function| function.volatile != b'i')) {
             self.literals.borrow_mut().push(Literal {
@@ -136,11 +143,21 @@ pub(super) fn type_name(type_oid: u32, type_mod: i32) -> TypeName {
 
 impl<'a> Collector<'a> {
     pub(super) fn new(here: &'a Here<'a>, catalog: &'a Catalog) -> Self {
-        Collector { here, catalog, literals: RefCell::default(), found: References::default() }
+        Collector {
+            here,
+            catalog,
+            literals: RefCell::default(),
+            literal_types: RefCell::default(),
+            found: References::default(),
+        }
     }
 
     pub(super) fn finish(self) -> References {
-        References { literals: self.literals.into_inner(), ..self.found }
+        References {
+            literals: self.literals.into_inner(),
+            literal_types: self.literal_types.into_inner(),
+            ..self.found
+        }
     }
 
     /// Analyses expressions over the rows of a FROM clause, which may be empty. Returns their trees.
