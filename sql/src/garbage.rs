@@ -84,8 +84,9 @@ async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
 /// Deletes the garbage of a gateway's queue until the queue is empty or the gateway is gone.
 async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, .. }: GatewayConfig) {
     while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
-        clock.sleep((due + BATCH_WINDOW).since(clock.now())).await;
-        let Some(batch) = gateway.upgrade().map(|gateway| gateway.garbage().take(clock.now())) else { return };
+        let until = (due + BATCH_WINDOW).max(clock.now());
+        clock.sleep(until.since(clock.now())).await;
+        let Some(batch) = gateway.upgrade().map(|gateway| gateway.garbage().take(until)) else { return };
         wait_for_backups(&client, &*clock).await;
         while let Err(error) = garbage::delete(&client, &batch).await {
             tracing::warn!(ranges = batch.len(), %error, "garbage was not deleted yet");
