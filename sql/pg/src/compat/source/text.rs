@@ -121,10 +121,10 @@ impl Edits {
         let Some(mut position) = error.position() else { return error };
         for (range, replacement) in &self.0 {
             if position < range.start + replacement.len() {
-                return error.at(position.min(range.start));
+                return error.with_position(Some(position.min(range.start)));
             }
             position = position - replacement.len() + range.len();
         }
-        error.at(position)
+        error.with_position(Some(position))
     }
 }
