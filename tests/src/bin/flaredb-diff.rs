@@ -1,6 +1,6 @@
 //! `flaredb-diff`: random statements or programs on FlareDB and on PostgreSQL; see [`tests::diff`].
 
-use std::{ops::Range, process::ExitCode};
+use std::{io::Write, ops::Range, process::ExitCode};
 
 use tests::diff::{Settings, Subject, compare_random, compare_scripts, program};
 
@@ -77,14 +77,16 @@ async fn run_programs(Arguments { programs, settings, workers, .. }: &Arguments)
     }
     let seeds = settings.seeds.start..settings.seeds.start.saturating_add(programs.count.unwrap_or_default());
     if programs.only_prints {
-        seeds.for_each(|seed| println!("-- seed {seed}\n{}", program::script(seed)));
+        for seed in seeds {
+            writeln!(std::io::stdout(), "-- seed {seed}\n{}", program::script(seed))?;
+        }
         return Ok(false);
     }
     let options = program::Options { workers: *workers, checks_integrity, shows_known: programs.shows_known };
     let summary = program::compare_programs(seeds, options, &|script| println!("{script}")).await?;
     // As comments, so that the whole output can be replayed.
     summary.to_string().lines().for_each(|line| println!("-- {line}"));
-    Ok(!summary.failures.is_empty())
+    Ok(!summary.failures.is_empty() || summary.races > 0)
 }
 
 fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {

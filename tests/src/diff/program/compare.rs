@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use super::{
     Fact,
     server::{Event, INSPECTOR, Trace},
-    step::{Isolation, Step, block_of},
+    step::{Isolation, block_of},
 };
 use crate::diff::answer::Answer;
 
@@ -154,19 +154,6 @@ impl Comparison {
             return Some("whether PREPARE or EXECUTE rejects a statement");
         }
         let (begin, level) = block_of(steps, step)?;
-        // PostgreSQL takes a block's snapshot before its first statement waits for a table lock, and FlareDB after the wait.
-        let is_own = |other: &Step| other.session == steps[step].session;
-        let first = (begin + 1..=step).find(|&position| is_own(&steps[position]))?;
-        let has_waited = self.postgres.has_waited(first) && self.flaredb.has_waited(first);
-        let locks_table = |position: usize| {
-            let is_strong =
-                steps[position].tree.facts().iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
-            let ends = |later: &Step| later.session == steps[position].session && later.ends_block();
-            is_strong && block_of(steps, position).is_some() && !steps[position..first].iter().any(ends)
-        };
-        if level != Isolation::ReadCommitted && has_waited && (0..first).any(locks_table) {
-            return Some("whether a snapshot is taken before or after the wait for a table lock");
-        }
         let since_begin = self.flaredb.events[..at].iter().skip_while(|event| event.step != begin);
         let mut others =
             since_begin.map(|event| &steps[event.step]).filter(|other| other.session != steps[step].session);
@@ -200,7 +187,8 @@ impl Comparison {
     }
 }
 
-const WAIT: &str = "a wait";
+/// The outcome of a statement that waits for a lock.
+pub const WAIT: &str = "a wait";
 const SUCCESS: &str = "success";
 /// The outcomes of a statement that meets a lock.
 pub const LOCK_CONFLICTS: [&str; 3] = [WAIT, "55P03", "40P01"];

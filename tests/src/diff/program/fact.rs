@@ -35,6 +35,10 @@ pub enum Fact {
     WritingWith(TableId),
     /// Creates the table with partitions.
     Partitioned(TableId),
+    /// SAVEPOINT.
+    Savepoint,
+    /// Assigns to a column that may be a key.
+    SetsKey,
     /// LOCK TABLE.
     LocksTable,
     /// The body of a function or DO block that runs statements.

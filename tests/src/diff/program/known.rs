@@ -3,11 +3,13 @@
 //! Shrinking has removed every step and fact that the difference does not need. A kind applies if one statement still has all its ingredients.
 
 use super::{
-    compare::{Comparison, LOCK_CONFLICTS, Symptom, Verdict},
+    compare::{Comparison, LOCK_CONFLICTS, Symptom, Verdict, WAIT},
     fact::{Command, Fact, TableId},
     generate::TABLES_MAX,
+    server::Trace,
     step::{Isolation, Step, block_of},
 };
+use crate::diff::answer::Answer;
 
 type Rule = fn(&Statement, TableId) -> bool;
 
@@ -23,6 +25,10 @@ const RULES: &[(&str, Rule)] = &[
     ("row_identity", row_identity),
     ("function_table_locks", function_table_locks),
     ("trigger_moves_partition_row", trigger_moves_partition_row),
+    ("snapshot_timing", snapshot_timing),
+    ("snapshot_before_ddl", snapshot_before_ddl),
+    ("uncommitted_key_wait", uncommitted_key_wait),
+    ("checks_around_wait", checks_around_wait),
     ("restart_after_wait", restart_after_wait),
 ];
 
@@ -101,6 +107,19 @@ impl<'a> Statement<'a> {
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
+    }
+
+    /// The outcomes on PostgreSQL and FlareDB, if the runs part at this statement in more than its rows.
+    fn outcomes(&self) -> Option<(String, String)> {
+        match self.comparison.verdict() {
+            Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
+            _ => None,
+        }
+    }
+
+    /// The position of BEGIN and the level, in a block that keeps one snapshot.
+    fn snapshot_block(&self) -> Option<(usize, Isolation)> {
+        block_of(self.steps, self.position).filter(|(_, level)| *level != Isolation::ReadCommitted)
     }
 
     fn is_partitioned(&self, table: TableId) -> bool {
@@ -211,6 +230,55 @@ fn trigger_moves_partition_row(statement: &Statement, table: TableId) -> bool {
         && statement.is_partitioned(table)
         && statement.changes(table) > 0
         && statement.attachments(table).contains(&&Fact::ChangesNewRow)
+}
+
+fn snapshot_timing(statement: &Statement, _: TableId) -> bool {
+    let Statement { comparison, steps, position, .. } = *statement;
+    let Some((begin, _)) = statement.snapshot_block() else { return false };
+    let is_first = steps[begin + 1..position].iter().all(|step| step.session != steps[position].session);
+    let locks_table = statement.concurrent.iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
+    let waits_for_table =
+        locks_table && comparison.postgres.has_waited(position) && comparison.flaredb.has_waited(position);
+    let has_writer = locks_table || statement.concurrent.iter().any(|fact| matches!(fact, Fact::Writes(..)));
+    let meets_lock = matches!(comparison.verdict(), Verdict::Different(Symptom::Outcome(_, ours), _) if LOCK_CONFLICTS.contains(&ours.as_str()));
+    is_first && !meets_lock && (waits_for_table || statement.has(Fact::Savepoint) && has_writer)
+}
+
+fn snapshot_before_ddl(statement: &Statement, _: TableId) -> bool {
+    let Some((begin, level)) = statement.snapshot_block() else { return false };
+    let in_block = !facts_of_steps_with(&statement.steps[begin..statement.position], &Fact::SchemaChange).is_empty();
+    let is_changed =
+        statement.concurrent.contains(&&Fact::SchemaChange) || level == Isolation::Serializable && in_block;
+    is_changed && statement.outcomes().is_some_and(|(_, ours)| ours == "40001")
+}
+
+/// Only FlareDB waits, for a key that another session has added, and PostgreSQL finds no row.
+fn uncommitted_key_wait(statement: &Statement, table: TableId) -> bool {
+    let adds_key = [Fact::Writes(table, Command::Insert), Fact::Writes(table, Command::Merge), Fact::SetsKey];
+    let is_added = adds_key.iter().any(|fact| statement.concurrent.contains(&fact));
+    let answer = statement.comparison.postgres.answer(statement.position);
+    let finds_nothing =
+        matches!(answer, Some(Answer::Rows(header, _)) if header.last().is_some_and(|tag| tag.ends_with(" 0")));
+    is_added
+        && finds_nothing
+        && statement.changes(table) > 0
+        && statement.outcomes().is_some_and(|(_, ours)| ours == WAIT)
+}
+
+/// One server fails a check of a changed row where the other one waits for that row.
+fn checks_around_wait(statement: &Statement, table: TableId) -> bool {
+    let Comparison { postgres, flaredb, .. } = statement.comparison;
+    let at = statement.position;
+    let fails_at_once = |trace: &Trace| {
+        !trace.has_waited(at)
+            && trace
+                .error(at)
+                .is_some_and(|state| ["23", "44", "P0", "42501"].iter().any(|class| state.starts_with(class)))
+    };
+    let deadlocks = (0..flaredb.steps.len()).any(|step| flaredb.error(step) == Some("40P01"));
+    statement.changes(table) > 0
+        && (fails_at_once(flaredb) && postgres.has_waited(at)
+            || fails_at_once(postgres) && (flaredb.has_waited(at) || deadlocks))
 }
 
 /// A second run shows through its side effects, or through rows that another session has written meanwhile.

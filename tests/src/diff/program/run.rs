@@ -1,6 +1,6 @@
 //! Shares seeds out among workers, and sums up their results.
 
-use std::{collections::BTreeMap, fmt, ops::Range};
+use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
 use futures::future::try_join_all;
@@ -50,6 +50,8 @@ pub struct Summary {
     pub waits: usize,
     /// The scripts of the differences that are of no known kind.
     pub failures: Vec<String>,
+    /// Differences that a second run did not show.
+    pub races: usize,
     seeds: BTreeMap<String, Vec<u64>>,
 }
 
@@ -75,7 +77,7 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Summary { programs, equal, statements, errors, waits, .. } = self;
-        writeln!(f, "{programs} programs: {equal} agree to the end, {} fail", self.failures.len())?;
+        writeln!(f, "{programs} programs: {equal} agree to the end, {} fail", self.failures.len() + self.races)?;
         writeln!(f, "{statements} statements agree, with {errors} errors and {waits} lock waits")?;
         for (label, seeds) in &self.seeds {
             writeln!(f, "{:6} {label}; seeds {:?}", seeds.len(), &seeds[..seeds.len().min(SEEDS_SHOWN)])?;
@@ -103,7 +105,11 @@ struct Run<'a> {
 }
 
 /// Runs one program for each seed. `found` gets each script at once. Fails if PostgreSQL cannot be set up.
-pub async fn compare_programs(seeds: Range<u64>, options: Options, found: &(dyn Fn(&str) + Sync)) -> Result<Summary> {
+pub async fn compare_programs(
+    seeds: impl Iterator<Item = u64>,
+    options: Options,
+    found: &(dyn Fn(&str) + Sync),
+) -> Result<Summary> {
     let known_kinds = known_failures::all().into_iter().map(|failure| failure.kind).collect();
     let run = Run { options, known_kinds, summary: Mutex::default(), found };
     let (postgres, seeds) = (start_postgres().await?, Mutex::new(seeds));
@@ -133,7 +139,10 @@ impl Run<'_> {
         if matches!(verdict, Verdict::Different(..)) {
             let reference = tester.reference(&program).await?;
             if tester.compare(&program, reference).await?.verdict() != verdict {
-                self.fail(seed, "a difference that does not repeat", &comparison.script());
+                (self.found)(&format!("-- does not repeat: {}\n{}", command(seed), comparison.script()));
+                let mut summary = self.summary.lock();
+                summary.note("FAILED once: a difference that does not repeat".to_owned(), seed);
+                summary.races += 1;
                 return Ok(());
             }
             let mut shrinker = Shrinker::new(tester, program, comparison);

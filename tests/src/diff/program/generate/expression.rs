@@ -145,7 +145,10 @@ impl Generator {
         if columns.is_empty() {
             columns.push("n");
         }
-        let assignment = |column| sql!("{} = {}", column, self.updated_value(column, row));
+        let assignment = |column| {
+            let tree = sql!("{} = {}", column, self.updated_value(column, row));
+            if ["id", "u"].contains(&column) { tree.with(Fact::SetsKey) } else { tree }
+        };
         Tree::list(", ", 1, columns.into_iter().map(assignment))
     }
 

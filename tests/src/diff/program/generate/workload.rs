@@ -116,7 +116,7 @@ impl Generator {
 
     fn subtransaction(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
         let (savepoint, cursors) = (format!("s{}", self.fresh()), session.cursors.len());
-        let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint))];
+        let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint).with(Fact::Savepoint))];
         for _ in 0..self.between(1, 2) {
             steps.extend(self.operation(session, is_alone));
         }
