@@ -63,10 +63,10 @@ async fn recorded_programs_agree() {
     assert!(differ.is_empty(), "{}", differ.join("\n"));
 }
 
-/// Only FlareDB has the schema `flaredb`, which makes these programs differ on purpose.
+/// These programs differ on purpose, by the server's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_show_differences_in_answers_contents_and_waits() {
-    let table = "a> CREATE TABLE t AS SELECT count(*) AS n FROM pg_namespace WHERE nspname = 'flaredb'";
+    let table = "a> CREATE TABLE t AS SELECT (version() LIKE '%FlareDB%')::int AS n";
     let cases = [
         ("a> TABLE t", "other rows"),
         ("a> SELECT 1", "other contents at the end"),
