@@ -194,3 +194,14 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     };
     definitions.map(statement).collect()
 }
+
+/// Two statements of [`indexes`] differ at most in the spelling of their expressions.
+pub fn same_index(one: &CreateIndex, other: &CreateIndex) -> bool {
+    let split = |mut rest: CreateIndex| {
+        let keys = rest.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+        let texts: Vec<String> = keys.chain(&mut rest.predicate).map(std::mem::take).collect();
+        (rest, texts)
+    };
+    let ((one, texts), (other, others)) = (split(one.clone()), split(other.clone()));
+    one == other && texts.iter().zip(&others).all(|(a, b)| pg::binding::same_expression(a, b))
+}

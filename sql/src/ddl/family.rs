@@ -490,7 +490,7 @@ pub async fn attach(
         }
         let name = RelationName::qualified(&member.schema, &member.name);
         let (mut wanted, own) = (definition::indexes(table, &name)?, definition::indexes(&member, &name)?);
-        wanted.retain(|statement| !own.contains(statement));
+        wanted.retain(|statement| !own.iter().any(|known| definition::same_index(known, statement)));
         create_indexes(place, pending, &wanted).await?;
         check_keys(pending, member.id)?;
         names::around(&member, &pending.catalog)?;
