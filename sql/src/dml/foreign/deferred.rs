@@ -22,6 +22,8 @@ const MAX_CHECKS: usize = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Deferred {
     checks: Vec<Check>,
+    /// How many of the checks are older than the last SET CONSTRAINTS IMMEDIATE. They do not keep DDL off their tables.
+    checks_before_immediate: usize,
     /// The firings of deferred triggers, each with the round in which it has fired. ROLLBACK TO undoes the later rounds.
     firings: Vec<(Firing, Option<u64>)>,
     rounds: u64,
@@ -94,7 +96,7 @@ impl Deferred {
             Subject::Parent { holder, .. } => Some(*holder),
             _ => None,
         };
-        self.checks.iter().filter_map(table).collect()
+        self.checks.iter().skip(self.checks_before_immediate).filter_map(table).collect()
     }
 
     /// The ids of the tables whose triggers wait.
@@ -140,6 +142,7 @@ impl Deferred {
     /// ROLLBACK TO.
     pub fn roll_back_to(&mut self, place: &Place) {
         self.checks.truncate(place.checks);
+        self.checks_before_immediate = self.checks_before_immediate.min(place.checks);
         self.firings.truncate(place.firings);
         self.firings.iter_mut().for_each(|(_, round)| *round = round.filter(|round| *round <= place.rounds));
         self.modes = place.modes.clone();
@@ -183,7 +186,8 @@ impl Integrity<'_> {
     /// undo what made them good.
     pub async fn check_due(&self) -> SqlResult<()> {
         let due = {
-            let deferred = self.links.deferred.lock();
+            let mut deferred = self.links.deferred.lock();
+            deferred.checks_before_immediate = deferred.checks.len();
             let due = |check: &&Check| !deferred.modes.puts_off(check, &self.links.catalog);
             deferred.checks.iter().filter(due).cloned().collect()
         };
