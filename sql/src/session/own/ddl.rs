@@ -130,7 +130,7 @@ impl Session {
         let (name, exists) = self.new_relation(create)?;
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
-        for like in create.likes.iter().filter(|_| !exists) {
+        for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name)?;
             let at = like.position + whole.columns.len() - create.columns.len();
             whole.columns.splice(at..at, copy.columns);
