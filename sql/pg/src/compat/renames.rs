@@ -4,10 +4,10 @@ use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_
 use rupg_common::Result;
 
 /// Rules and functions, with the dependencies that have been taken from them.
-pub(crate) struct Detached(Vec<(ObjRef, Vec<ObjRef>)>);
+pub(crate) struct DetachedDependencies(Vec<(ObjRef, Vec<ObjRef>)>);
 
 /// Takes the dependencies of rules and functions out of the catalog.
-pub(crate) fn detach(catalog: &mut Catalog) -> Detached {
+pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
     let rules = catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none());
     let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);
     let users = rules.map(|rule| ObjRef::new(PG_REWRITE, rule.oid)).chain(calls.map(|row| row.object));
@@ -16,10 +16,10 @@ pub(crate) fn detach(catalog: &mut Catalog) -> Detached {
         (user, own.map(|row| row.referenced).filter(|used| used.class != PG_NAMESPACE).collect())
     }));
     detached.iter().for_each(|(user, _)| catalog.drop_depends_of(*user));
-    Detached(detached)
+    DetachedDependencies(detached)
 }
 
-impl Detached {
+impl DetachedDependencies {
     /// Puts the dependencies back.
     pub(crate) fn attach(self, catalog: &mut Catalog) -> Result<()> {
         for (user, used) in self.0 {
