@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    hash::{DefaultHasher, Hash, Hasher},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -21,6 +22,9 @@ pub const VERSION: &str = "15";
 /// came to that `pg_stat_slru` tells: blocks of `Serial`.
 const CONNECTIONS_MAX: u32 = 2000;
 
+const INITDB_ARGUMENTS: [&str; 9] =
+    ["-A", "trust", "-U", "postgres", "--no-sync", "--locale=C", "--lc-ctype=C.UTF-8", "-E", "UTF8"];
+
 /// A server with an empty database; it ends with this value.
 pub struct Postgres {
     dir: tempfile::TempDir,
@@ -36,10 +40,7 @@ impl Postgres {
             assert!(owned.success(), "there is a user postgres (apt-get install postgresql)");
         }
         let server = Postgres { dir, port: Port::reserve() };
-        server.run(
-            "initdb",
-            &["-A", "trust", "-U", "postgres", "--no-sync", "--locale=C", "--lc-ctype=C.UTF-8", "-E", "UTF8"],
-        );
+        server.create_data_directory();
         let log = server.dir.path().join("log").display().to_string();
         let options = format!(
             "-p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories='' -c fsync=off -c jit=off -c timezone=UTC \
@@ -48,6 +49,21 @@ impl Postgres {
         );
         server.run("pg_ctl", &["-l", &log, "-o", &options, "-w", "start"]);
         server
+    }
+
+    /// Copies the template, which takes a tenth of initdb's time. Without a template, runs initdb and leaves one.
+    fn create_data_directory(&self) {
+        let (data, template) = (self.dir.path().join("data"), template_path());
+        if template.is_dir() {
+            return assert!(copy_folder(&template, &data), "{} can be copied", template.display());
+        }
+        self.run("initdb", &INITDB_ARGUMENTS);
+        if let Some(Ok(staging)) = template.parent().map(tempfile::tempdir_in)
+            && copy_folder(&data, staging.path())
+        {
+            // The rename fails if another test has left its template first.
+            let _ = fs::rename(staging.path().join("data"), template);
+        }
     }
 
     /// `127.0.0.1:port`.
@@ -98,6 +114,20 @@ impl Drop for Postgres {
     fn drop(&mut self) {
         let _ = self.command("pg_ctl", &["-m", "immediate", "stop"]).status();
     }
+}
+
+/// The place of a fresh data directory beside the test's binary. Its name depends on the user, initdb and its arguments.
+fn template_path() -> PathBuf {
+    let installed = fs::metadata(programs().join("initdb")).and_then(|file| file.modified()).ok();
+    let mut hasher = DefaultHasher::new();
+    (rustix::process::geteuid().as_raw(), installed, INITDB_ARGUMENTS).hash(&mut hasher);
+    let binary = std::env::current_exe().expect("the path of the test's binary");
+    binary.with_file_name(format!("postgres-template-{:x}", hasher.finish()))
+}
+
+/// Copies with owners and modes, which the server checks.
+fn copy_folder(from: &Path, to: &Path) -> bool {
+    Command::new("cp").arg("-a").args([from, to]).status().is_ok_and(|status| status.success())
 }
 
 fn is_root() -> bool {
