@@ -57,6 +57,7 @@ macro_rules! statements {
 }
 
 const CHILD: [Statements; 3] = statements!("kid", "heir", "late");
+const HEIR: usize = 1;
 const LATE: usize = 2;
 
 /// The workload's.
@@ -78,7 +79,10 @@ enum Deed {
 
 fn next(rng: &mut impl Rng) -> Deed {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
-    let (child, table) = (rng.random_range(0..CHILDREN), &CHILD[rng.random_range(0..CHILD.len())]);
+    // Half of the parents have mostly heirs. Deleting them succeeds, and so races with new children.
+    let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
+    let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
+    let child = rng.random_range(0..CHILDREN);
     match rng.random_range(0..40) {
         0..5 => Deed::One("children added", table.add, [child, parent], 2),
         5..11 => {
