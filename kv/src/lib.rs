@@ -77,8 +77,8 @@ pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
-    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockedRow,
-    OnLocked, Page, RegionRoute, RoundTrips, RowLock, Savepoint, Scan, ScanOptions, Twin, Txn,
+    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockRelease,
+    LockedRow, OnLocked, Page, RegionRoute, RoundTrips, RowLock, Savepoint, Scan, ScanOptions, Twin, Txn,
 };
 pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;

@@ -234,6 +234,11 @@ impl Buffer {
         self.writes.iter().map(mutation).collect()
     }
 
+    /// Whether the key had no value before this transaction inserted it.
+    pub(crate) fn is_inserted(&self, key: &Bytes) -> bool {
+        matches!(self.write(key), Some(Write::Insert(_) | Write::Undone))
+    }
+
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
         let write = match self.write(&key) {
             Some(Write::Insert(_) | Write::Undone) => Write::Insert(value),

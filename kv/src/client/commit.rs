@@ -69,6 +69,8 @@ pub(crate) struct CommitJob {
 pub(crate) struct Reads {
     /// Sorted, apart.
     pub(crate) spans: Vec<KeyRange>,
+    /// The timestamp at which they were read.
+    pub(crate) snapshot: Timestamp,
     /// A timestamp that PD gave it when it was about to commit, and nobody else.
     pub(crate) fresh: Option<Timestamp>,
     /// Of the versions it saw when it locked rows, the newest.
@@ -241,7 +243,8 @@ impl Job {
         if reads.spans.is_empty() {
             return Ok(());
         }
-        client.validate_reads(&reads.spans, Validation { start_ts: *start_ts, at, holds_locks }, deadline).await
+        let validation = Validation { start_ts: *start_ts, snapshot: reads.snapshot, at, holds_locks };
+        client.validate_reads(&reads.spans, validation, deadline).await
     }
 
     /// The same before anything is written, at a timestamp that is the transaction's alone.
@@ -326,6 +329,7 @@ impl Job {
             async_commit: asynchronous,
             secondaries,
             reads: reads.iter().map(Into::into).collect(),
+            snapshot_ts: self.job.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
             newest_reads: self.job.known.get(&route.store).copied(),
             ..PrewriteRequest::default()

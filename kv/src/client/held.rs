@@ -108,6 +108,11 @@ impl HeldRows {
         self.rows.get(key).filter(|row| row.mode >= mode)?.seen
     }
 
+    /// The mode in which a row is locked or asked for.
+    pub(crate) fn mode(&self, key: &Bytes) -> Option<RowLockMode> {
+        self.rows.get(key).map(|row| row.mode)
+    }
+
     /// The row's version when it was locked, however.
     pub(crate) fn version(&self, key: &Bytes) -> Option<Timestamp> {
         self.rows.get(key)?.seen

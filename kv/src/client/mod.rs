@@ -25,6 +25,7 @@ mod near;
 mod read;
 mod reads;
 pub mod region_map;
+mod reinsert;
 mod resolver;
 mod retry;
 mod round_trips;
@@ -58,7 +59,7 @@ use region_map::RegionMap;
 
 pub use region_map::Route;
 pub use round_trips::RoundTrips;
-pub use row_locks::{LockedRow, OnLocked, RowLock};
+pub use row_locks::{LockRelease, LockedRow, OnLocked, RowLock};
 pub use scan::{Page, Scan, ScanOptions};
 pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{
     FutureExt,
     channel::oneshot,
-    future::{Either, join_all, select},
+    future::{BoxFuture, Either, Shared, join_all, select},
 };
 use proto::{
     RegionId, StoreId, Term, Timestamp,
@@ -39,6 +39,9 @@ const MAX_LABEL_BYTES: usize = 200;
 /// How long a store is asked to look out for a deadlock, and the pause when it does not answer.
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Completes when the stores have released row locks, or have failed to answer. The release goes on without being polled.
+pub type LockRelease = Shared<BoxFuture<'static, ()>>;
 
 /// What happens at a row that another transaction has locked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +92,21 @@ impl Txn {
     pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
         let rows = keys.iter().map(|key| (key.clone(), mode));
         let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
+        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// Of `keys`, the rows that were locked for a write and not written stay locked, but a probe no longer waits for them.
+    pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
+        let downgrade = {
+            let Ok(mut state) = self.state() else { return };
+            let weaker = |key: &Bytes| match (state.own(key, NEWEST), state.locks.mode(key)?) {
+                (Own::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
+                (Own::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
+                _ => None,
+            };
+            let rows = Vec::from_iter(keys.iter().filter_map(weaker));
+            state.locks.downgrade(rows)
+        };
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
@@ -152,7 +170,11 @@ impl Txn {
             match state.own(key, NEWEST) {
                 Own::Value(value) => row.value = Some(value),
                 Own::Gone => row.value = None,
-                Own::Unknown => {}
+                Own::Unknown => return row,
+            }
+            if state.reinserted.contains_key(key) {
+                // The other transaction has deleted an earlier row, not this one.
+                row.commit_ts = Timestamp::ZERO;
             }
             row
         };
@@ -317,6 +339,18 @@ impl Client {
         released: BTreeMap<StoreId, Vec<Bytes>>,
         downgrade: Downgrade,
     ) {
+        if let Some(release) = self.start_release(start_ts, released, downgrade) {
+            release.await;
+        }
+    }
+
+    /// Begins to give row locks up and to weaken others. `None` if there are none.
+    pub(crate) fn start_release(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: Downgrade,
+    ) -> Option<LockRelease> {
         let mut requests: Vec<_> = releases(start_ts, released).collect();
         for ((store, mode), keys) in downgrade.rows {
             for (store, request) in releases(start_ts, [(store, keys)]) {
@@ -325,7 +359,7 @@ impl Client {
             }
         }
         if requests.is_empty() {
-            return;
+            return None;
         }
         let (client, (done, finished)) = (self.clone(), oneshot::channel());
         let tell = async move {
@@ -333,7 +367,7 @@ impl Client {
             let _ = done.send(());
         };
         self.inner.spawn.spawn(tell.boxed());
-        let _ = finished.await;
+        Some(finished.map(drop).boxed().shared())
     }
 
     /// Tells a store something about row locks, in the background. If it does not get there, they go when their time is over.

@@ -67,6 +67,7 @@ pub struct Scan {
     rest: Option<KeyRange>,
     left: Option<u64>,
     changed_after: Timestamp,
+    conflict: Option<Bytes>,
     fetching: Option<oneshot::Receiver<Result<Fetched, Error>>>,
 }
 
@@ -102,6 +103,7 @@ impl Scan {
             rest,
             left,
             changed_after: Timestamp::ZERO,
+            conflict: None,
             fetching: None,
         }
     }
@@ -111,8 +113,16 @@ impl Scan {
         Scan { changed_after: ts, ..self }
     }
 
+    /// The scan fails with [`Error::Conflict`] for this key.
+    pub(crate) fn conflicting_at(self, conflict: Option<Bytes>) -> Self {
+        Scan { conflict, ..self }
+    }
+
     /// The next page; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
+        if let Some(key) = self.conflict.clone() {
+            return Err(Error::Conflict { key });
+        }
         if self.options.pushdown.is_some() && !self.own.is_empty() {
             return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
         }

@@ -327,7 +327,7 @@ impl Txn {
         let (client, start_ts, hold) = (self.inner.client.clone(), self.inner.start_ts, &spilled.hold);
         let floor = client.timestamp().await?;
         let newest = spilled.newest;
-        let reads = Reads { spans: spans.take(), fresh: None, newest };
+        let reads = Reads { spans: spans.take(), snapshot: self.first_snapshot(), fresh: None, newest };
         let floor = floor.max(newest);
         let max_commit_ts = options.max_commit_ts;
         let ttl = self.ttl();

@@ -30,6 +30,7 @@ use super::{
     near::Source,
     read::At,
     reads::ReadSpans,
+    row_locks::LockRelease,
     scan::{Scan, ScanOptions},
     snapshot::Snapshot,
     spill::{Spilled, Spills},
@@ -152,6 +153,10 @@ pub(crate) struct State {
     pub(crate) spilled: Option<Spilled>,
     /// Of a serializable transaction that has not ended.
     pub(crate) reads: Option<ReadSpans>,
+    /// Keys that it inserts after another transaction has deleted them since its snapshot; `true` if the snapshot has a value there.
+    pub(crate) reinserted: BTreeMap<Bytes, bool>,
+    /// The release of its row locks that its end has begun.
+    release: Option<LockRelease>,
     pub(crate) ended: bool,
 }
 
@@ -254,9 +259,10 @@ impl Txn {
         Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed))
     }
 
-    /// Takes the first snapshot now, for a transaction that has only waited for locks so far. A serializable one keeps its snapshot.
+    /// Takes the first snapshot now, for a transaction that has read nothing so far. Older handles must not read afterwards.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
-        let late = self.at_fresh_snapshot();
+        self.inner.renewed.store(true, Ordering::Relaxed);
+        let late = Txn { snapshot: Snapshot::fresh(), ..self.clone() };
         let ts = late.read_ts().await?;
         self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
         Ok(late)
@@ -353,6 +359,7 @@ impl Txn {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own = {
             let mut state = self.inner.state.lock();
+            self.check_single_version(&state, key)?;
             let own = state.own(key, self.generation());
             if let (Own::Unknown, Some(reads)) = (&own, &mut state.reads) {
                 reads.add_key(key);
@@ -372,6 +379,7 @@ impl Txn {
     /// The value of a key when nothing else is read from this handle's snapshot: as it is now, if the snapshot has not been taken.
     /// PD is not asked then.
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.check_single_version(&self.inner.state.lock(), key)?;
         match self.own(key) {
             Some(value) => Ok(value),
             None if self.read_ts_taken().is_none() && !self.has_spilled() => self.asking().read_latest(key).await,
@@ -379,7 +387,7 @@ impl Txn {
         }
     }
 
-    fn at(&self, ts: Timestamp) -> At {
+    pub(super) fn at(&self, ts: Timestamp) -> At {
         At { ts, from: self.inner.from, own: self.own_writes() }
     }
 
@@ -387,6 +395,7 @@ impl Txn {
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let own: Vec<Own> = {
             let state = self.inner.state.lock();
+            keys.iter().try_for_each(|key| self.check_single_version(&state, key))?;
             keys.iter().map(|key| state.own(key, self.generation())).collect()
         };
         let mut ask: Vec<Bytes> =
@@ -412,16 +421,16 @@ impl Txn {
 
     /// A scan of the snapshot and of the writes made here before the scan began.
     pub fn scan(&self, options: ScanOptions) -> Scan {
-        let (own, recorded, mark) = {
+        let (own, recorded, mark, conflict) = {
             let state = self.inner.state.lock();
             let own = state.own_in(&options.range, self.generation());
             let mark = self.view.clone().unwrap_or_else(|| state.buffer.mark());
-            (own, state.reads.is_some(), mark)
+            (own, state.reads.is_some(), mark, self.key_with_two_versions(&state, &options.range))
         };
         let reader = recorded.then(|| self.inner.clone());
         let spills = Spills::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
-        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
+        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills).conflicting_at(conflict)
     }
 
     /// The keys in `range` that were written or deleted between the snapshot of `earlier` and this one, without values.
@@ -478,13 +487,14 @@ impl Txn {
 
     /// From the moment when these rows were locked until the transaction's writes stand nobody else may have locked them, in
     /// whatever mode: otherwise it fails with [`Error::Conflict`]. A write of the row alone says only that nobody has
-    /// written it; who locked it, read it and wrote elsewhere leaves no trace there. Rows that are not locked fail too.
+    /// written it; who locked it, read it and wrote elsewhere leaves no trace there. Rows that are not locked fail too,
+    /// except those that the transaction has inserted: nobody else can have seen them.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
         // What was spilled was looked at then ([`Txn::guard_spills`]).
         let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
-        state.guarded.extend(keys.into_iter().filter(held));
+        state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
 
     /// Gives up the locks of `keys` that were taken since `place`: of rows that turned out not to be wanted.
@@ -626,7 +636,7 @@ impl Txn {
             Floor::Pd | Floor::StartTs => (client.known_reads(), client.timestamp().await?),
         };
         let fresh = (floor > start_ts && floor > newest).then_some(floor);
-        let reads = Reads { spans: reads.take(), fresh, newest };
+        let reads = Reads { spans: reads.take(), snapshot: self.first_snapshot(), fresh, newest };
         let floor = floor.max(newest);
         let ttl = self.ttl();
         let max_commit_ts = options.max_commit_ts;
@@ -654,6 +664,11 @@ impl Txn {
         if !locks.is_empty() {
             drop(Ending { txn: self, locks });
         }
+    }
+
+    /// The release of row locks that a rollback or a failed commit has begun.
+    pub fn lock_release(&self) -> Option<LockRelease> {
+        self.inner.state.lock().release.clone()
     }
 }
 
@@ -705,6 +720,8 @@ impl Drop for Ending<'_> {
     fn drop(&mut self) {
         let Inner { client, start_ts, .. } = &*self.txn.inner;
         client.stop_keeping(*start_ts);
-        client.release_rows(*start_ts, self.locks.take_since(0));
+        if let Some(release) = client.start_release(*start_ts, self.locks.take_since(0), Downgrade::default()) {
+            self.txn.inner.state.lock().release = Some(release);
+        }
     }
 }

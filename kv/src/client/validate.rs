@@ -26,8 +26,10 @@ const ROUNDS_FOR_OLDER: u32 = 5;
 /// What is asked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Validation {
-    /// The transaction, and the snapshot that it has read.
+    /// The transaction.
     pub(crate) start_ts: Timestamp,
+    /// The snapshot that it has read.
+    pub(crate) snapshot: Timestamp,
     /// Where it would commit.
     pub(crate) at: Timestamp,
     /// Its own locks stand: others wait for it, so it must not wait for them without end.
@@ -35,7 +37,7 @@ pub(crate) struct Validation {
 }
 
 impl Client {
-    /// [`Error::ReadConflict`] when another transaction has changed some of `spans` (sorted, apart) after `start_ts`, up to `at`.
+    /// [`Error::ReadConflict`] when another transaction has changed some of `spans` (sorted, apart) after the snapshot, up to `at`.
     pub(crate) async fn validate_reads(
         &self,
         spans: &[KeyRange],
@@ -72,14 +74,14 @@ impl Client {
         validation: Validation,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let Validation { start_ts, at, .. } = validation;
+        let Validation { start_ts, snapshot, at, .. } = validation;
         let mut backoff = Backoff::ROUTING;
         let (mut wait, mut rounds) = (LockWait::on_keys(), 0);
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
             let asked = pieces.iter().map(Into::into).collect();
-            let request = ValidateRequest { spans: asked, start_ts: start_ts.0, at_ts: at.0 };
+            let request = ValidateRequest { spans: asked, start_ts: start_ts.0, at_ts: at.0, snapshot_ts: snapshot.0 };
             let attempt = self.attempt(&route, Body::Validate(request), backoff.patience(), deadline).await;
             let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {

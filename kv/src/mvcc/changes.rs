@@ -44,12 +44,12 @@ impl Reader<'_> {
         Ok(None)
     }
 
-    /// Looks for a key of `range` that a transaction other than `since` has changed above `since` and not above `until`.
+    /// Looks for a key of `range` that a transaction other than `own` has changed above `since` and not above `until`.
     /// At most `left` records are looked at; it is counted down.
     pub fn changes(
         &self,
         range: &KeyRange,
-        since: Timestamp,
+        (own, since): (Timestamp, Timestamp),
         until: Timestamp,
         left: &mut usize,
     ) -> Result<Changes, Fault> {
@@ -72,7 +72,7 @@ impl Reader<'_> {
             *left = left.saturating_sub(1);
             if commit_ts > since && commit_ts <= until {
                 let Version { kind, start_ts, .. } = Version::decode(user, cursor.value())?;
-                if kind != WriteKind::Lock && start_ts != since {
+                if kind != WriteKind::Lock && start_ts != own {
                     let newest = Newest { commit_ts, start_ts, kind };
                     return Ok(Changes::One(Bytes::copy_from_slice(user), newest));
                 }

@@ -142,10 +142,10 @@ pub struct RowLocks {
 
 /// Whether a lock in mode `held` keeps another transaction from mode `wanted` (PostgreSQL manual, table 13.3).
 pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
-    use RowLockMode::{KeyShare, KeyWrite, NoKeyUpdate, Probe, Share, Update};
+    use RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
     let (weak, strong) = (held.min(wanted), held.max(wanted));
     match weak {
-        Probe => matches!(held, NoKeyUpdate | KeyWrite),
+        Probe => matches!(held, NoKeyWrite | KeyWrite),
         KeyShare => strong >= Update,
         Share => strong > Share,
         _ => true,

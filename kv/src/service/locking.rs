@@ -9,10 +9,16 @@
 //! queue like any other. Mostly it has committed, has given its row locks up, and that commit will be here in a moment. Otherwise,
 //! and at once if it has spilled, the claimant is told of the lock, and asks its primary.
 //!
+//! A request for rows does not wait for the holder of a key that has no committed row.
+//!
 //! A request waits no longer than [`SLICE`] and is then told to come again: its place in the queue stays, and a leader
 //! that is none any more is noticed.
 
-use std::{collections::BTreeSet, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -77,20 +83,26 @@ impl Call<'_> {
             let refused = Fault::corrupt(b"", reason).into();
             return Ok(locked(LockRowsResponse { error: Some(refused), ..Default::default() }));
         }
-        let (place, own) = {
+        let (place, own, uncommitted) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
-            (place_of(&snapshot), self.spilled_rows(&snapshot, &request))
+            (place_of(&snapshot), self.spilled_rows(&snapshot, &request), self.uncommitted_rows(&snapshot, &request))
         };
-        let own = match own {
-            Ok(own) => own,
-            Err(fault) => return Ok(locked(LockRowsResponse { error: Some(fault.into()), ..Default::default() })),
+        let (own, mut unlocked) = match (own, uncommitted) {
+            (Ok(own), Ok(uncommitted)) => (own, uncommitted),
+            (Err(fault), _) | (_, Err(fault)) => {
+                return Ok(locked(LockRowsResponse { error: Some(fault.into()), ..Default::default() }));
+            }
         };
-        let mut skipped = vec![false; keys.len()];
-        for (key, skipped) in keys.iter().zip(&mut skipped).filter(|(key, _)| !own.contains(*key)) {
+        for key in keys {
+            if own.contains(key) || unlocked.contains_key(key) {
+                continue;
+            }
             match self.take_row(key, place, &request, SLICE).await? {
                 Row::Held => {}
-                Row::Skipped => *skipped = true,
+                Row::Skipped => {
+                    unlocked.insert(key.clone(), LockedRow { skipped: true, ..Default::default() });
+                }
                 Row::Waiting => return Ok(locked(LockRowsResponse { waiting: true, ..Default::default() })),
                 Row::Refused(kind) => {
                     let error = Some(KeyError { kind: Some(kind) });
@@ -100,7 +112,7 @@ impl Call<'_> {
         }
         let mut before = None;
         loop {
-            let (key, lock) = match self.read_locked(&request, &skipped, &own).await? {
+            let (key, lock) = match self.read_locked(&request, &unlocked, &own).await? {
                 Ok(response) => return Ok(locked(response)),
                 Err(met) => met,
             };
@@ -134,6 +146,29 @@ impl Call<'_> {
             }
         }
         Ok(own)
+    }
+
+    /// The answers for keys that another transaction holds and that have no committed row. A written lock may be a commit, so it is waited for.
+    fn uncommitted_rows(
+        &self,
+        snapshot: &RegionSnapshot,
+        request: &LockRowsRequest,
+    ) -> Result<BTreeMap<Bytes, LockedRow>, Fault> {
+        let (owner, mut rows) = (Timestamp(request.start_ts), BTreeMap::new());
+        if request.absent || request.policy() == RowLockPolicy::Skip {
+            return Ok(rows);
+        }
+        for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
+            if self.inner.rows.blocker(key, owner, request.mode(), place_of(snapshot)).is_some() {
+                let reader = self.reader(snapshot);
+                if let (deleted_at, None) = reader.newest_value(key)?
+                    && reader.lock(key)?.is_none()
+                {
+                    rows.insert(key.clone(), LockedRow { commit_ts: deleted_at.0, ..Default::default() });
+                }
+            }
+        }
+        Ok(rows)
     }
 
     async fn take_row(
@@ -191,12 +226,11 @@ impl Call<'_> {
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
-        skipped: &[bool],
+        unlocked: &BTreeMap<Bytes, LockedRow>,
         own: &BTreeSet<Bytes>,
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
-        let held: Vec<Bytes> =
-            request.keys.iter().zip(skipped).filter(|(_, skipped)| !**skipped).map(|(key, _)| key.clone()).collect();
+        let held: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
         let turn = self.within("waiting for latches", self.inner.turns.take(&held)).await?;
         let snapshot = self.snapshot().await?;
         // In another term somebody else may have led in between, and these locks are worth nothing.
@@ -205,7 +239,7 @@ impl Call<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&self.latched_reader(&snapshot, &held), owner, &request.keys, skipped);
+        let read = read_rows(&self.latched_reader(&snapshot, &held), owner, &request.keys, unlocked);
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
@@ -299,12 +333,12 @@ fn read_rows(
     reader: &Reader<'_>,
     owner: Timestamp,
     keys: &[Bytes],
-    skipped: &[bool],
+    unlocked: &BTreeMap<Bytes, LockedRow>,
 ) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, Fault> {
     let mut rows = Vec::with_capacity(keys.len());
-    for (key, skipped) in keys.iter().zip(skipped) {
-        if *skipped {
-            rows.push(LockedRow { skipped: true, ..Default::default() });
+    for key in keys {
+        if let Some(row) = unlocked.get(key) {
+            rows.push(row.clone());
             continue;
         }
         let lock = reader.lock(key)?;

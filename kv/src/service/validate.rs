@@ -106,7 +106,7 @@ impl Call<'_> {
             if batch.is_empty() {
                 return Ok((batch, response));
             }
-            match txn::reads_hold(&reader, &spans, owner, commit_ts)? {
+            match txn::reads_hold(&reader, &spans, (owner, Timestamp(request.snapshot_ts)), commit_ts)? {
                 Validity::Holds => Ok((batch, response)),
                 Validity::HoldsUpTo(_) => txn::prewrite(&reader, &request, PrewriteMode::Locks, &blocker),
                 Validity::Refused(error) => {

@@ -36,7 +36,8 @@ pub enum Validity {
 /// Evaluates a request.
 pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, Fault> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
-    Ok(match reads_hold(reader, &spans, Timestamp(request.start_ts), Timestamp(request.at_ts))? {
+    let reads = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
+    Ok(match reads_hold(reader, &spans, reads, Timestamp(request.at_ts))? {
         Validity::Holds => ValidateResponse::default(),
         Validity::HoldsUpTo(resume_key) => ValidateResponse { resume_key, error: None },
         Validity::Refused(error) => ValidateResponse { error: Some(error), ..Default::default() },
@@ -44,10 +45,11 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
 }
 
 /// Whether the reads that transaction `start_ts` made of `spans` (sorted, apart) are the same at `at`.
+/// It made them at `snapshot_ts`, if that is later than its start.
 pub fn reads_hold(
     reader: &Reader<'_>,
     spans: &[KeyRange],
-    start_ts: Timestamp,
+    (start_ts, snapshot_ts): (Timestamp, Timestamp),
     at: Timestamp,
 ) -> Result<Validity, Fault> {
     let mut left = MAX_VISITED;
@@ -55,7 +57,7 @@ pub fn reads_hold(
         if let Some(lock) = reader.blocking_lock(span, at, start_ts)? {
             return Ok(Validity::Refused(key_error(Kind::Locked(lock))));
         }
-        match reader.changes(span, start_ts, at, &mut left)? {
+        match reader.changes(span, (start_ts, snapshot_ts.max(start_ts)), at, &mut left)? {
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
             Changes::One(key, newest) => return Ok(Validity::Refused(key_error(conflict(key, start_ts, newest)))),

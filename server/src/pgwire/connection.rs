@@ -125,7 +125,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             Err(malformed) => Err(malformed.into()),
         };
         match done {
-            Err(Fault::Statement(error)) => self.statement_failed(is_extended, error)?,
+            Err(Fault::Statement(error)) => {
+                Box::pin(self.session.await_lock_release()).await;
+                self.statement_failed(is_extended, error)?;
+            }
             Err(end) => return Err(end),
             Ok(()) => {}
         }

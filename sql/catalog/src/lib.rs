@@ -59,6 +59,7 @@ mod shared_map;
 pub mod snapshot;
 pub mod store;
 pub mod system;
+mod table_history;
 pub mod table_locks;
 pub mod types;
 

@@ -1,6 +1,6 @@
 //! All descriptors as of one catalog version. PURE.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, authority::RoleNames};
 use proto::Timestamp;
@@ -18,6 +18,7 @@ use crate::{
     role::{POSTGRES_OID, Roles},
     sequence::Sequence,
     shared_map::SharedMap,
+    table_history::TableHistory,
     table_locks::{Mode, Modes},
     types::text::MAX_NAME_BYTES,
 };
@@ -115,8 +116,8 @@ pub struct CatalogSnapshot {
     known_from: Timestamp,
     /// Tables that were made while this gateway ran, and when it heard of them.
     made_by: SharedMap<u32, Timestamp>,
-    /// Tables that changed while this gateway ran: transactions with an older snapshot can't read them.
-    usable_from: SharedMap<u32, Timestamp>,
+    /// Tables that changed while this gateway ran.
+    histories: SharedMap<u32, TableHistory>,
 }
 
 impl CatalogSnapshot {
@@ -535,10 +536,10 @@ impl CatalogSnapshot {
     }
     /// Makes this catalog the successor of `older` at `ts`. Only the tables `touched` may differ; returns the changed and the dropped ones.
     ///
-    /// A table whose rows or indexes have changed can only be read at `ts` or later. What was before the first catalog is not known.
+    /// A rewritten table and a new index can only be read at `ts` or later. What was before the first catalog is not known.
     pub(super) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
-        (self.made_by, self.usable_from) = (older.made_by.clone(), older.usable_from.clone());
+        (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
         let mut changed = Vec::new();
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
@@ -556,20 +557,43 @@ impl CatalogSnapshot {
                 _ => continue,
             };
             if change == Change::Rows || is_indexed {
-                self.usable_from.insert(id, ts);
+                let mut history =
+                    TableHistory { changed_at: ts, ..self.histories.get(&id).cloned().unwrap_or_default() };
+                if let (Some(old), Some(new)) = (older.by_id.get(&id), self.by_id.get(&id)) {
+                    history.record(old, new, ts);
+                }
+                self.histories.insert(id, history);
             }
             changed.push((id, change));
         }
         changed
     }
 
-    /// A table's rows are not found by all of its indexes before `ts`.
-    pub fn use_from(&mut self, table: u32, ts: Timestamp) {
-        self.usable_from.insert(table, ts);
+    /// Records that an index of a table is complete from `ts` on.
+    pub fn index_from(&mut self, (table, index): (u32, u32), ts: Timestamp) {
+        let mut history = self.histories.get(&table).cloned().unwrap_or_default();
+        history.changed_at = history.changed_at.max(ts);
+        history.indexed_at.insert(index, ts);
+        self.histories.insert(table, history);
     }
-    /// The first timestamp at which a table's rows are where its descriptor says.
+    /// The first timestamp at which a table's rows and all of its indexes are as its descriptor says.
     pub fn usable_from(&self, table: u32) -> Timestamp {
-        self.usable_from.get(&table).copied().unwrap_or(Timestamp::ZERO)
+        self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
+    }
+    /// Whether a table was truncated or rewritten after `ts`. A snapshot at `ts` cannot read it then.
+    pub fn is_rewritten_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.histories.get(&table).is_some_and(|history| history.rewritten_at > ts)
+    }
+    /// Whether an index may lack entries at `read_ts`. `None` is a snapshot that is still to be taken.
+    pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
+        self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
+    }
+    /// The descriptor for choosing an access path at `read_ts`: newer indexes are not public in it.
+    pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
+        match self.histories.get(&table.id).zip(read_ts) {
+            Some((history, ts)) => history.readable_at(table, ts),
+            None => Cow::Borrowed(table),
+        }
     }
     /// Whether all of these tables were at `ts` what they are here, as far as it is known.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {

@@ -323,7 +323,7 @@ pub async fn fill_in(
     if unpublished {
         pending.put(new)
     } else {
-        pending.put_indexed(new, at)
+        pending.put_indexed(new, index.id, at)
     }
     Ok(())
 }

@@ -92,8 +92,8 @@ pub struct Pending {
     pub unpublished_indexes: Vec<(u32, u32)>,
     /// Those of them that it has done with. A note that they are garbage was written when they were filled.
     pub discarded_indexes: Vec<(u32, u32)>,
-    /// From when on these tables, which others know, are found by indexes that only this transaction knows.
-    indexed: BTreeMap<u32, Timestamp>,
+    /// By table and index id: from when on the new indexes of tables that others know are complete.
+    indexed: BTreeMap<(u32, u32), Timestamp>,
     /// How often each of the storage ids that only this transaction knows has been written to.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
@@ -129,7 +129,7 @@ impl Pending {
         }
         let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
-        self.indexed.iter().for_each(|(table, at)| catalog.use_from(*table, *at));
+        self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
     /// A new table.
@@ -158,11 +158,11 @@ impl Pending {
         self.put(table);
     }
     /// A table that others know has a new index, whose entries are there at `at` and later.
-    pub fn put_indexed(&mut self, table: Table, at: Timestamp) {
-        let id = table.id;
+    pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
+        let id = (table.id, index);
         self.put(table);
         self.indexed.insert(id, at);
-        Arc::make_mut(&mut self.catalog).use_from(id, at);
+        Arc::make_mut(&mut self.catalog).index_from(id, at);
     }
     /// An index is gone, by storage and index id: its entries are garbage.
     pub fn discard_index(&mut self, index: (u32, u32)) {

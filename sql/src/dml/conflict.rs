@@ -9,11 +9,11 @@ use catalog::{
     planted::Plant,
     types::Datum,
 };
-use kv::{LockedRow, OnLocked, RowLock, RowLockMode, Txn};
+use kv::{LockedRow, RowLockMode, Txn};
 
 use super::{
     Certainty, Target, foreign,
-    locking::{MAX_ROUNDS, RowLocking, changed_since, restless},
+    locking::{Isolation, MAX_ROUNDS, RowLocking, changed_since, check_uncontended, restless, without_waiting},
     target::Change,
 };
 use crate::codec::Entry;
@@ -83,7 +83,7 @@ pub async fn meet(
             (_, None) => met.fresh.push((at, row)),
             (_, Some((key, value))) => {
                 let old = target.codec.decode(&key, &value)?;
-                met.pairs.push(Pair { at, key, old, excluded: row });
+                met.pairs.push(Pair { at, key, arbiter_keys: keys.clone(), old, excluded: row });
             }
         }
         seen.extend(keys);
@@ -101,15 +101,31 @@ async fn settled(
     rows: &[Vec<Datum>],
     certainty: Certainty<'_>,
 ) -> SqlResult<Vec<Meeting>> {
-    let mut reading = txn.clone();
+    let Certainty::Locked(locking) = certainty else {
+        let meetings = look_up(target, by, txn, rows).await?;
+        let is_current = updates || probe(txn, &meetings, certainty).await?.is_some();
+        // The session repeats the statement, with locks.
+        return if is_current { Ok(meetings) } else { Err(restless()) };
+    };
+    // REPEATABLE READ also finds its conflicts among the newest rows. It fails only if it meets a row that its snapshot lacks.
+    let is_repeatable = locking.isolation == Isolation::RepeatableRead;
+    let isolation = if is_repeatable { Isolation::ReadCommitted } else { locking.isolation };
+    let (newest, mut reading) = (RowLocking { isolation, ..locking.clone() }, txn.clone());
     for _ in 0..MAX_ROUNDS {
         let meetings = look_up(target, by, &reading, rows).await?;
-        let is_current = updates || conflicts_remain(&reading, &meetings, certainty).await?;
-        let Certainty::Locked(locking) = certainty else {
-            // The session repeats the statement, with locks.
-            return if is_current { Ok(meetings) } else { Err(restless()) };
+        // Rows come before entries, as they do where rows are changed, so that two statements do not wait for each other.
+        let met = match updates {
+            true => lock_unchanged(&reading, &newest, &row_keys(&meetings), false).await?,
+            false => probe(&reading, &meetings, Certainty::Locked(&newest)).await?,
         };
-        if is_current && hold(&reading, locking, &meetings, updates).await? {
+        let keys = written_keys(&meetings, updates);
+        if let Some(met) = met
+            && let Some(locked) = lock_unchanged(&reading, &newest, &keys, true).await?
+        {
+            if is_repeatable {
+                locking.check(txn, &met)?;
+                txn.prepare_insert(&keys, &locked).await?;
+            }
             return Ok(meetings);
         }
         reading = txn.at_fresh_snapshot();
@@ -117,42 +133,47 @@ async fn settled(
     Err(restless())
 }
 
-/// For DO NOTHING: waits for the writers of the conflicting rows, and says whether those rows still have their keys. Takes no lock.
-/// A statement that runs without locks does not wait, and gets `false`.
-async fn conflicts_remain(txn: &Txn, meetings: &[Meeting], certainty: Certainty<'_>) -> SqlResult<bool> {
-    let rows = Vec::from_iter(meetings.iter().filter_map(|meeting| Some(meeting.there.as_ref()?.0.clone())));
+/// The keys of the rows that are met.
+fn row_keys(meetings: &[Meeting]) -> Vec<Bytes> {
+    meetings.iter().filter_map(|meeting| Some(meeting.there.as_ref()?.0.clone())).collect()
+}
+
+/// The arbiters' keys of the rows that are inserted or updated.
+fn written_keys(meetings: &[Meeting], updates: bool) -> Vec<Bytes> {
+    let written = meetings.iter().filter(|meeting| updates || meeting.there.is_none());
+    written.flat_map(|meeting| meeting.keys.iter().cloned()).collect()
+}
+
+/// For DO NOTHING: waits for the writers of the conflicting rows, and returns those rows if they still have their keys. Takes no lock.
+/// A statement that runs without locks does not wait, and gets `None`.
+async fn probe(txn: &Txn, meetings: &[Meeting], certainty: Certainty<'_>) -> SqlResult<Option<Vec<LockedRow>>> {
     let entries = Vec::from_iter(meetings.iter().filter_map(|meeting| meeting.entry.clone()));
-    for mut keys in [rows, entries] {
+    let mut rows = None;
+    for mut keys in [row_keys(meetings), entries] {
         keys.retain(|key| txn.own(key).is_none());
         let probed: Vec<LockedRow> = match certainty {
-            Certainty::Read => return Ok(true),
+            Certainty::Read => Vec::new(),
             Certainty::Locked(locking) => locking.lock(txn, &keys, RowLockMode::Probe, false).await?,
             Certainty::AtCommit => txn.lock_rows(&keys, &without_waiting(RowLockMode::Probe)).await?,
         };
         if probed.iter().any(|row| row.value.is_none()) {
-            return Ok(false);
+            return Ok(None);
         }
+        rows.get_or_insert(probed);
     }
-    Ok(true)
+    Ok(rows)
 }
 
-fn without_waiting(mode: RowLockMode) -> RowLock {
-    RowLock { mode, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() }
-}
-
-/// Locks what was found and what was not; `false` when some of it has changed since. Rows come before entries, as they do where
-/// rows are changed, so that two statements do not wait for each other.
-async fn hold(txn: &Txn, locking: &RowLocking, meetings: &[Meeting], update: bool) -> SqlResult<bool> {
-    let there = meetings.iter().filter_map(|meeting| meeting.there.as_ref());
-    let rows: Vec<Bytes> = there.filter(|_| update).map(|(key, _)| key.clone()).collect();
-    let locked = locking.lock(txn, &rows, RowLockMode::NoKeyUpdate, false).await?;
-    if changed_since(txn, &locked).await? {
-        return Ok(false);
-    }
-    let free = meetings.iter().filter(|meeting| update || meeting.there.is_none());
-    let keys: Vec<Bytes> = free.flat_map(|meeting| meeting.keys.iter().cloned()).collect();
-    let locked = locking.lock(txn, &keys, RowLockMode::NoKeyUpdate, true).await?;
-    Ok(!changed_since(txn, &locked).await?)
+/// Locks keys; `None` when one of them has changed since the snapshot of `txn`.
+async fn lock_unchanged(
+    txn: &Txn,
+    locking: &RowLocking,
+    keys: &[Bytes],
+    absent: bool,
+) -> SqlResult<Option<Vec<LockedRow>>> {
+    let locked = locking.lock(txn, keys, RowLockMode::NoKeyWrite, absent).await?;
+    let has_changed = changed_since(txn, &locked).await?;
+    Ok((!has_changed).then_some(locked))
 }
 
 async fn look_up(target: &Target, by: &Arbiters, txn: &Txn, rows: &[Vec<Datum>]) -> SqlResult<Vec<Meeting>> {
@@ -194,7 +215,7 @@ async fn look_up(target: &Target, by: &Arbiters, txn: &Txn, rows: &[Vec<Datum>])
 pub struct Resolved {
     fresh: Vec<(usize, Vec<Datum>)>,
     changes: Vec<(usize, Change)>,
-    /// Keys of the rows that DO UPDATE locks and leaves as they are.
+    /// Keys of the rows and index entries that DO UPDATE locks and leaves as they are.
     unchanged: Vec<Bytes>,
 }
 
@@ -211,7 +232,7 @@ impl Met {
             Some((pair.at, change))
         };
         let unchanged = self.pairs.iter().zip(&rows).filter(|(_, row)| row.is_none());
-        let unchanged = unchanged.map(|(pair, _)| pair.key.clone()).collect();
+        let unchanged = unchanged.flat_map(|(pair, _)| pair.arbiter_keys.iter().chain([&pair.key]).cloned()).collect();
         Resolved {
             unchanged,
             fresh: self.fresh,
@@ -243,12 +264,11 @@ impl Resolved {
         certainty: Certainty<'_>,
         plant: Plant,
     ) -> SqlResult<Vec<Vec<Datum>>> {
-        if matches!(certainty, Certainty::AtCommit) && !self.unchanged.is_empty() {
-            // The commit looks only at written rows. After this error the session repeats the statement, with locks.
-            let locked = txn.lock_rows(&self.unchanged, &without_waiting(RowLockMode::NoKeyUpdate)).await?;
-            if locked.iter().any(|row| row.skipped) || changed_since(txn, &locked).await? {
-                return Err(restless());
-            }
+        match certainty {
+            _ if self.unchanged.is_empty() => {}
+            // The commit looks only at written rows.
+            Certainty::AtCommit => check_uncontended(txn, &self.unchanged).await?,
+            Certainty::Read | Certainty::Locked(_) => txn.downgrade_unwritten(&self.unchanged).await,
         }
         let certainty = if_unlocked_read(certainty);
         self.write_fresh(target, by, txn, certainty).await?;
@@ -301,6 +321,7 @@ pub struct Pair {
     /// Its place among the statement's rows.
     at: usize,
     key: Bytes,
+    arbiter_keys: Vec<Bytes>,
     /// The row that is there.
     pub old: Vec<Datum>,
     /// The other one.

@@ -113,14 +113,35 @@ impl RowLocking {
         Ok(rows)
     }
 
+    /// [`Self::lock`] for rows that are free. `Err` has the key of the first row that another transaction holds, or has changed since the
+    /// transaction's one snapshot. PostgreSQL checks the new values of that row before it waits or fails.
+    pub async fn try_lock(
+        &self,
+        txn: &Txn,
+        keys: &[Bytes],
+        mode: RowLockMode,
+    ) -> SqlResult<Result<Vec<LockedRow>, Bytes>> {
+        let lock = RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: self.label.clone() };
+        let rows = match txn.lock_rows(keys, &lock).await {
+            Err(kv::Error::RowLocked { key, .. }) => return Ok(Err(key)),
+            other => other?,
+        };
+        Ok(match rows.iter().position(|row| self.is_changed(txn, row)) {
+            Some(at) => Err(keys[at].clone()),
+            None => Ok(rows),
+        })
+    }
+
     /// Locks keys, the first `new` of which are to be new, with rows or without. One of those that has a row is the caller's to tell
     /// (23505), even if the transaction's snapshot does not have it; 40001 as [`check_duplicate`] says.
+    ///
+    /// A version after the snapshot is no conflict: a deleted key is free, and an index entry is protected by the lock of its row.
     pub async fn lock_new(&self, txn: &Txn, keys: &[Bytes], new: usize) -> SqlResult<Vec<LockedRow>> {
         let on_locked = self.timeout.map_or(OnLocked::Wait, OnLocked::WaitFor);
         let lock = RowLock { mode: RowLockMode::KeyWrite, on_locked, absent: true, label: self.label.clone() };
         let rows = txn.lock_rows(keys, &lock).await?;
-        if rows.iter().take(new).all(|row| row.value.is_none()) {
-            self.check(txn, &rows)?;
+        if self.isolation.keeps_snapshot() && rows.iter().take(new).all(|row| row.value.is_none()) {
+            Box::pin(txn.prepare_insert(keys, &rows)).await?;
         }
         keys.iter().zip(&rows).take(new).try_for_each(|(key, row)| check_duplicate(txn, key, row))?;
         Ok(rows)
@@ -154,9 +175,13 @@ impl RowLocking {
         Ok(rows)
     }
 
-    fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
-        let changed = |row: &LockedRow| !row.skipped && row.commit_ts > txn.first_snapshot();
-        match self.isolation.keeps_snapshot() && rows.iter().any(changed) {
+    fn is_changed(&self, txn: &Txn, row: &LockedRow) -> bool {
+        self.isolation.keeps_snapshot() && !row.skipped && row.commit_ts > txn.first_snapshot()
+    }
+
+    /// 40001 when the transaction keeps to one snapshot and one of these rows has changed since.
+    pub(super) fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
+        match rows.iter().any(|row| self.is_changed(txn, row)) {
             true => Err(SqlError::serialization("Another transaction changed a row since this one began.")),
             false => Ok(()),
         }
@@ -205,6 +230,21 @@ pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum
 pub async fn changed_since(txn: &Txn, rows: &[LockedRow]) -> SqlResult<bool> {
     let read_ts = txn.read_ts().await?;
     Ok(rows.iter().any(|row| !row.skipped && row.commit_ts > read_ts))
+}
+
+/// Locks rows that nobody else holds, and skips the others.
+pub fn without_waiting(mode: RowLockMode) -> RowLock {
+    RowLock { mode, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() }
+}
+
+/// For a statement that runs without locks: 40001 if another transaction holds one of these rows or has changed it. The session then
+/// repeats the statement with locks.
+pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
+    let locked = txn.lock_rows(keys, &without_waiting(RowLockMode::NoKeyUpdate)).await?;
+    if locked.iter().any(|row| row.skipped) || changed_since(txn, &locked).await? {
+        return Err(restless());
+    }
+    Ok(())
 }
 
 /// 40001 when [`MAX_ROUNDS`] were not enough.

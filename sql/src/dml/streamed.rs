@@ -151,7 +151,15 @@ impl Streamed<'_> {
                 let keys: Vec<Bytes> = changes.iter().map(|change| change.old_key.clone()).collect();
                 let txn = reader.txn(storage_id);
                 let mode = if assigned.is_some() { target.update_lock(&changes) } else { RowLockMode::KeyWrite };
-                let locked = locking.lock(txn, &keys, mode, false).await?;
+                let locked = match locking.try_lock(txn, &keys, mode).await? {
+                    Ok(locked) => locked,
+                    Err(blocked) => {
+                        if assigned.is_some() {
+                            target.check_before_wait(&changes, &blocked)?;
+                        }
+                        locking.lock(txn, &keys, mode, false).await?
+                    }
+                };
                 if changed_since(txn, &locked).await? {
                     if let (Some(place), true) = (place, count > 0) {
                         self.txn().roll_back_to(place).await?;

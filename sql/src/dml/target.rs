@@ -195,8 +195,13 @@ impl Target {
     pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
         match changes.iter().any(|change| self.changes_key(change)) {
             true => RowLockMode::KeyWrite,
-            false => RowLockMode::NoKeyUpdate,
+            false => RowLockMode::NoKeyWrite,
         }
+    }
+
+    /// Checks the new rows that PostgreSQL has checked when it begins to wait for the row with the key `blocked`.
+    pub fn check_before_wait(&self, changes: &[Change], blocked: &Bytes) -> SqlResult<()> {
+        changes.iter().filter(|change| change.old_key <= *blocked).try_for_each(|change| self.check_row(&change.row))
     }
 
     fn changes_key(&self, change: &Change) -> bool {

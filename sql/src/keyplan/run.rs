@@ -20,7 +20,7 @@ use crate::{
     codec::{KeyForm, TableCodec, row::Stored},
     counters::Counter,
     dml::{
-        Pair, Projection, Target,
+        Pair, Projection, RowLocking, Target,
         locking::{MAX_ROUNDS, restless, unique_columns},
         target::Change,
     },
@@ -362,7 +362,7 @@ fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>
 async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
     let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return Ok(RowLockMode::KeyWrite) };
     if !assignments.iter().any(|(at, _)| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at)) {
-        return Ok(RowLockMode::NoKeyUpdate);
+        return Ok(RowLockMode::NoKeyWrite);
     }
     let seen = Box::pin(seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
     Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
@@ -379,10 +379,50 @@ async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<
     };
     let mode = lock_mode(plan, work, txn, &keys).await?;
     let lock = |keys: Vec<Bytes>| async move {
-        let rows = locking.lock(txn, &keys, mode, false).await?;
+        let rows = match may_violate(plan, work.params) {
+            true => Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?,
+            false => locking.lock(txn, &keys, mode, false).await?,
+        };
         Ok(keys.into_iter().zip(rows).collect())
     };
     locked_rows(&plan.target, &plan.selection, work, txn, keys, lock).await
+}
+
+/// Whether the statement is an UPDATE of a table with a CHECK constraint or a partition bound, or assigns NULL to a NOT NULL column.
+fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
+    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return false };
+    !plan.target.checks.is_empty()
+        || table.family.partition.is_some()
+        || assignments.iter().any(|(at, scalar)| !table.columns[*at].nullable && is_null(scalar, params))
+}
+
+/// Whether an expression is NULL for every row.
+fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
+    match scalar {
+        Scalar::Literal(value) => value.is_null(),
+        Scalar::Param(at) => params.get(*at).is_some_and(Datum::is_null),
+        Scalar::Fit(inner, _) => is_null(inner, params),
+        Scalar::Call(_, arguments) => arguments.iter().any(|argument| is_null(argument, params)),
+        _ => false,
+    }
+}
+
+/// Locks the rows of an UPDATE. Before a wait, their new values are computed from the snapshot and checked.
+async fn check_and_lock(
+    plan: &ModifyPlan,
+    work: &Work<'_>,
+    locking: &RowLocking,
+    keys: &[Bytes],
+    mode: RowLockMode,
+) -> SqlResult<Vec<LockedRow>> {
+    let txn = work.reader.txn(plan.target.table.storage_id);
+    let blocked = match locking.try_lock(txn, keys, mode).await? {
+        Ok(rows) => return Ok(rows),
+        Err(blocked) => blocked,
+    };
+    let seen = seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec()).await?;
+    plan.target.shared_in_session(work.settings).check_before_wait(&changes_of(plan, work, seen)?, &blocked)?;
+    locking.lock(txn, keys, mode, false).await
 }
 
 /// The rows that the snapshot has under `keys`, as far as the filter lets them through.

@@ -117,7 +117,17 @@ async fn attempt(
     let mut tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let statistics = &statistics.of(tables).await?;
-    let context = Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, clock, backend };
+    let context = Surroundings {
+        statement,
+        statistics,
+        facts: &facts,
+        tables,
+        member: None,
+        catalog,
+        read_ts: work.reader.main().read_ts_taken(),
+        clock,
+        backend,
+    };
     if plan.locks {
         lock_inner(&mut tree, &context, work).await?;
     }
@@ -160,7 +170,17 @@ pub async fn explained(
     let tree = memory::bounded(None, || part.statement.settled(parameters, &facts))?;
     let (statement, tables, catalog) = (&part.statement, &plan.tables, &plan.catalog);
     let statistics = &statistics.of(tables).await?;
-    let context = Surroundings { statement, statistics, facts: &facts, tables, member: None, catalog, clock, backend };
+    let context = Surroundings {
+        statement,
+        statistics,
+        facts: &facts,
+        tables,
+        member: None,
+        catalog,
+        read_ts: None,
+        clock,
+        backend,
+    };
     let Some(change) = &part.change else {
         return explain_columns(&binder::query(&context, &tree)?, client, None).await;
     };

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     dml::{
         Pair, Target,
-        locking::{MAX_ROUNDS, restless},
+        locking::{MAX_ROUNDS, changed_since, restless},
         target::Change,
     },
     work::Work,
@@ -193,6 +193,23 @@ async fn changes(
                 _ => RowLockMode::KeyWrite,
             };
             let keys: Vec<Bytes> = changes.iter().map(|change| change.old_key.clone()).collect();
+            let triggers = member.triggers(run, named.change.kind);
+            if !moves
+                && triggers.is_plain_update()
+                && let Some(locking) = work.locking(member.target.table.storage_id)
+            {
+                let txn = reader.txn(member.target.table.storage_id);
+                match locking.try_lock(txn, &keys, mode).await? {
+                    Ok(locked) => {
+                        same &= !changed_since(txn, &locked).await?;
+                        continue;
+                    }
+                    Err(blocked) => {
+                        write::check_before_wait((run, &triggers), &member.target, (&*tables, work), changes, &blocked)
+                            .await?
+                    }
+                }
+            }
             same &= write::lock((&member.target, work), &reader, &keys, mode).await?;
         }
         if same {

@@ -211,7 +211,8 @@ impl Reading<'_> {
         let mut places = Vec::new();
         // The rows of system tables are made, not read.
         for (oid, table) in members.into_iter().filter_map(|oid| Some((oid, plan.table(oid)?))) {
-            let wanted = wanted((plan.table(scan.table).unwrap_or(table), table), step, sieve, equal);
+            let readable = plan.catalog.readable_at(table, self.input.reader.txn(table.storage_id).read_ts_taken());
+            let wanted = wanted((plan.table(scan.table).unwrap_or(table), &*readable), step, sieve, equal);
             let wanted = Wanted { skipped: self.input.skipped, ..wanted };
             let mut keys = self.table_rows(oid, &wanted, step.is_source).await?;
             let rows = keys.iter().map(|key| self.tables[&oid].rows[key].as_slice());

@@ -147,6 +147,8 @@ pub(super) struct Run<'s> {
     pub columns: Option<binder::Plan>,
     /// Keys of rows that it may not lock: SKIP LOCKED.
     pub left_out: Mutex<HashSet<Bytes>>,
+    /// Keys of the rows that a single statement changes without locks.
+    pub unlocked_rows: Mutex<Vec<Bytes>>,
     /// The AFTER triggers that wait.
     pub queue: Mutex<Queue>,
     /// The transaction, for triggers.
@@ -222,6 +224,7 @@ impl<'s> Run<'s> {
             statistics,
             columns: None,
             left_out: Mutex::default(),
+            unlocked_rows: Mutex::default(),
             queue: Mutex::default(),
             links: work.links.clone(),
             view: None,
@@ -278,6 +281,13 @@ impl<'s> Run<'s> {
     /// What the tables are read through after a lock wait: a fresh snapshot, without the statement's own writes.
     pub fn reader_after_wait(&self, work: &Work<'_>) -> Reader {
         self.view.as_ref().unwrap_or(&work.reader).at_fresh_snapshot()
+    }
+
+    /// Records rows that are about to be changed, if the statement runs without locks.
+    pub fn note_unlocked(&self, keys: &[Bytes], work: &Work<'_>) {
+        if work.locking.is_none() {
+            self.unlocked_rows.lock().extend_from_slice(keys);
+        }
     }
 
     /// Another part of the same WITH statement has run before the running one.

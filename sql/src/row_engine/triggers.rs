@@ -138,6 +138,11 @@ impl<'a, 's> Triggers<'a, 's> {
         self.run.names().has_triggers(&self.event, timing)
     }
 
+    /// The change is an UPDATE whose new rows no BEFORE trigger can alter.
+    pub fn is_plain_update(&self) -> bool {
+        self.kind == WriteKind::Update && !self.has(Timing::BeforeRow)
+    }
+
     /// A BEFORE trigger may read and write tables.
     pub fn run_statements(&self) -> bool {
         self.run.names().triggers_read(&self.event)

@@ -28,7 +28,7 @@ use crate::{
     dml::{
         Pair, Target,
         conflict::{self, Arbiters},
-        locking::{MAX_ROUNDS, changed_since, restless},
+        locking::{MAX_ROUNDS, changed_since, check_uncontended, restless},
         target::Change,
     },
     query::binder::rows_of,
@@ -38,12 +38,34 @@ use crate::{
 
 /// Most rows that one statement changes when all of them are held until it ends.
 const MAX_ROWS: usize = 1_000_000;
+/// The SQLSTATE prefixes of data exceptions, constraints, policies and check options.
+const VALUE_ERRORS: [&str; 4] = ["22", "23", "42501", "44"];
 
 /// The rows that were written: those of the table, with what RETURNING knows of them.
 pub(super) type Rows = Vec<(Vec<Datum>, Written)>;
 
 /// Runs a write: how many rows it has written, and what it returns.
+///
+/// An error about the values of rows that were not locked counts only if no other transaction is changing these rows.
 pub(super) async fn run(
+    run: &Run<'_>,
+    change: &RowChange,
+    tables: &mut Tables,
+    work: &Work<'_>,
+) -> SqlResult<(usize, pg::Rows)> {
+    let written = write(run, change, tables, work).await;
+    if let Err(error) = &written
+        && VALUE_ERRORS.iter().any(|class| error.sqlstate.0.starts_with(class))
+    {
+        let keys = std::mem::take(&mut *run.unlocked_rows.lock());
+        if !keys.is_empty() {
+            check_uncontended(work.reader.main(), &keys).await?;
+        }
+    }
+    written
+}
+
+async fn write(
     run: &Run<'_>,
     change: &RowChange,
     tables: &mut Tables,
@@ -101,6 +123,8 @@ pub(super) async fn replace(
 ) -> SqlResult<Rows> {
     let (mut kept, mut changed) = (Vec::with_capacity(written.len()), Vec::with_capacity(changes.len()));
     let txn = work.reader.txn(target.table.storage_id);
+    let locked = Vec::from_iter(changes.iter().map(|change| change.old_key.clone()));
+    run.note_unlocked(&locked, work);
     let generated = triggers.generated()?;
     for part in triggers.parts(written.into_iter().zip(changes).collect()) {
         let (written, changes) = part.into_iter().unzip();
@@ -129,6 +153,9 @@ pub(super) async fn replace(
         changed.extend(changes);
     }
     let (written, changes) = (kept, changed);
+    if changes.len() < locked.len() {
+        txn.downgrade_unwritten(&locked).await;
+    }
     match triggers.kind {
         // Rows that move to another partition are settled when they are there.
         WriteKind::Delete if run.change().is_some_and(|change| change.kind == WriteKind::Update) => {}
@@ -155,8 +182,7 @@ async fn merge(
         run.functions.check_visibility(merged.len())?;
         let kept = tables.found.get(&change.oid).map(Vec::as_slice).unwrap_or_default();
         let mut newest = true;
-        for (kind, mode) in [(WriteKind::Delete, RowLockMode::KeyWrite), (WriteKind::Update, RowLockMode::NoKeyUpdate)]
-        {
+        for (kind, mode) in [(WriteKind::Delete, RowLockMode::KeyWrite), (WriteKind::Update, RowLockMode::NoKeyWrite)] {
             let old = merged.iter().filter(|merged| merged.kind == kind).filter_map(|merged| kept.get(merged.row.old?));
             let keys: Vec<Bytes> = old.map(|found| found.key.clone()).collect();
             newest &= lock((target, work), &reader, &keys, mode).await?;
@@ -290,6 +316,7 @@ async fn upsert(
     let (txn, certainty) = (work.reader.txn(target.table.storage_id), work.certainty(target.table.storage_id));
     let met = conflict::meet(target, by, updates, txn, rows, certainty).await?;
     let keys = met.pairs().iter().map(|pair| target.codec.key(&pair.old)).collect::<SqlResult<Vec<Bytes>>>()?;
+    run.note_unlocked(&keys, work);
     if keys.iter().any(|key| written_keys.contains(key)) {
         return Err(conflict::twice());
     }
@@ -400,6 +427,22 @@ pub(super) fn becoming(
         changes.push(Change { old_key: old.key.clone(), old: before, row });
     }
     Ok(changes)
+}
+
+/// [`Target::check_before_wait`], with generated columns and policies.
+pub(super) async fn check_before_wait(
+    (run, triggers): (&Run<'_>, &Triggers<'_, '_>),
+    target: &Target,
+    (tables, work): (&Tables, &Work<'_>),
+    changes: &[Change],
+    blocked: &Bytes,
+) -> SqlResult<()> {
+    let mut changes = Vec::from_iter(changes.iter().filter(|change| change.old_key <= *blocked).cloned());
+    let generated = triggers.generated()?;
+    changes.iter_mut().try_for_each(|change| generated.compute(&mut change.row, work))?;
+    let rows = Vec::from_iter(changes.iter().map(|change| &change.row));
+    run.check_rows(RowCheck::Updated, (&target.table, tables), rows).await?;
+    target.check_before_wait(&changes, blocked)
 }
 
 /// Locks rows, where that is wanted; `false` when one of them has changed since the reader's snapshot.

@@ -188,15 +188,8 @@ impl Session {
         if commit {
             self.commit().await?;
         } else {
-            // ROLLBACK answers when the rows are free. Places in the queues of tables have to outlast the table locks.
-            let has_table_locks = self.transaction.tables.place() > 0;
-            let txn = self.transaction.open().and_then(|open| open.txn.clone()).filter(|_| !has_table_locks);
-            if let Some(txn) = txn {
-                Box::pin(txn.restore_locks(kv::LockPlace::default())).await;
-            }
             self.rollback();
-            self.backend.advisory.freed().await;
-            self.transaction.tables.left().await;
+            Box::pin(self.locks_released()).await;
         }
         if let Some((explicit, isolation, read_only)) = modes {
             let open = self.open(explicit)?;

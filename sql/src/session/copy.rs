@@ -280,6 +280,7 @@ impl Session {
         match entered {
             Entered::Yes => Ok(true),
             Entered::Blocked(table, mode) => {
+                self.snapshot_before_wait().await?;
                 let ask = self.ask("COPY");
                 self.wait_for_table((table, mode), &ask).await.map(|_| false)
             }

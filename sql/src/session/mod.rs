@@ -182,6 +182,7 @@ impl Session {
             procedure_catalog: None,
             profile: None,
             cumulative: None,
+            lock_release: None,
         };
         let mut session = Session {
             gateway,

@@ -318,6 +318,8 @@ pub(super) fn table_locks(plan: &RowPlan, linked: Linked) -> Vec<(u32, Mode)> {
     for change in plan.changes() {
         tables.push((change.table.id, Mode::RowExclusive));
         for (_, table) in &change.members {
+            // Only a trigger can change columns that the statement does not assign.
+            let linked = if plan.catalog.has_triggers(table.id) { linked } else { linked.min(Linked::of_rows(change)) };
             tables.extend(linked.reached(table.id, Mode::RowExclusive, &plan.catalog));
         }
     }

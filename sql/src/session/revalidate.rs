@@ -36,6 +36,16 @@ impl StatementPlan {
     }
 }
 
+/// `catalog` with the search path of the portal's Bind or DECLARE.
+fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
+        Some(own) if !own.has_same_path(catalog.searched()) => {
+            Arc::new(catalog.seen_from(Searched { actor: catalog.searched().actor, ..own.clone() }))
+        }
+        _ => Arc::clone(catalog),
+    }
+}
+
 impl Session {
     /// The prepared statement of this name, resolved by the session's present search path. 26000 if there is none.
     pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
@@ -64,13 +74,30 @@ impl Session {
         if portal.prepared.unparsed {
             return self.replan_by_shape(portal, snapshot);
         }
-        let snapshot = match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
-            Some(own) if !own.has_same_path(snapshot.searched()) => {
-                Arc::new(snapshot.seen_from(Searched { actor, ..own.clone() }))
-            }
-            _ => Arc::clone(snapshot),
-        };
+        let snapshot = portal_catalog(portal, snapshot);
         portal.plan = Arc::clone(&self.replan(&portal.prepared, snapshot)?.plan);
+        Ok(())
+    }
+
+    /// Replaces a key plan by an index that is newer than the statement's snapshot. The row engine chooses its indexes when it runs.
+    pub(super) fn avoid_newer_index(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        let plan = match (&portal.plan.kind, &portal.plan.short) {
+            (PlanKind::Key(plan), _) => &**plan,
+            (_, Some(short)) => &short.read,
+            _ => return Ok(()),
+        };
+        let Some(index) = plan.index().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let read_ts = self.transaction.open().and_then(|open| open.fixed_snapshot());
+        if catalog.is_index_newer((plan.target().table.id, index.descriptor.id), read_ts) {
+            let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
+            let facts = self.facts_in(Arc::clone(&catalog));
+            let options = self.said(&prepared.declared, &facts);
+            portal.plan = Arc::new(self.gateway.planner().rows(&prepared.sql, &catalog, options, None)?);
+            if prepared.unparsed {
+                // The literals stand in the text.
+                portal.params.clear();
+            }
+        }
         Ok(())
     }
 

@@ -248,7 +248,11 @@ impl Session {
 
     /// Enters the fence of the statement's tables; where another session has locked one, when it does not any more.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<()> {
+        let mut early_snapshot = None;
         while let Some(wanted) = self.enter(portal)? {
+            if !single && let Some(ts) = Box::pin(self.snapshot_before_wait()).await? {
+                early_snapshot = Some(ts);
+            }
             let ask = self.ask(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;
             if single {
@@ -256,6 +260,12 @@ impl Session {
                 self.rollback();
                 self.open(false)?;
             }
+        }
+        // Nothing was read yet, so a snapshot that cannot read the tables is replaced.
+        if let Some(ts) = early_snapshot
+            && portal.plan.tables.iter().any(|(id, _)| self.snapshot().is_rewritten_since(*id, ts))
+        {
+            self.open(false)?.unread = true;
         }
         Ok(())
     }
@@ -265,6 +275,7 @@ impl Session {
         loop {
             let snapshot = self.snapshot();
             self.revalidate(portal, &snapshot)?;
+            self.avoid_newer_index(portal, &snapshot)?;
             portal.plan.check_privileges()?;
             portal.plan.check_populated(&snapshot)?;
             let past = portal.plan.as_of.is_some() || self.is_past();
@@ -446,7 +457,7 @@ impl Session {
         Ok(Given::Rows(count, rows))
     }
 
-    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot older than a table's present form.
+    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot older than a table's storage.
     pub(super) fn usable(&self, plan: &StatementPlan, txn: &Txn) -> SqlResult<()> {
         let snapshot = self.snapshot();
         if self.is_past() {
@@ -455,7 +466,7 @@ impl Session {
         // A snapshot that is still to be taken is later than everything that is known here.
         let read_ts = txn.read_ts_taken().unwrap_or(proto::Timestamp::MAX);
         for (id, _) in &plan.tables {
-            if read_ts < snapshot.usable_from(*id) {
+            if snapshot.is_rewritten_since(*id, read_ts) {
                 return Err(SqlError::serialization("A table was changed since the transaction began."));
             }
         }

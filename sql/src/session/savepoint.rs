@@ -51,7 +51,7 @@ impl Session {
     /// A place to go back to, in any transaction.
     pub(super) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         let cursors = self.transaction.cursors.lock().mark();
-        let txn = self.txn().await?;
+        let txn = self.begun().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
         let said = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());

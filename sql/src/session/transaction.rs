@@ -1,6 +1,6 @@
 //! The session's transaction: none, open, or failed; BEGIN to COMMIT.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use catalog::{
     CatalogSnapshot, Fence,
@@ -12,12 +12,10 @@ use catalog::{
     store,
     system::oids,
 };
-use futures::{
-    FutureExt,
-    future::{BoxFuture, Shared},
-};
-use kv::{CommitOptions, DetachedRows, Floor, Txn};
+use futures::{FutureExt, future::select};
+use kv::{CommitOptions, DetachedRows, Floor, LockRelease, Txn};
 use parking_lot::Mutex;
+use proto::Timestamp;
 
 use super::{Session, TransactionStatus, settings::Values};
 use crate::{
@@ -31,6 +29,9 @@ use crate::{
     reader::Reader,
     table_locks::TableLocks,
 };
+
+/// How long an error message waits for the release of locks. A store that is away must not keep the error from the client.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A transaction under way.
 pub(super) struct Open {
@@ -66,6 +67,16 @@ pub(super) struct Open {
     pub deferred: Arc<Mutex<Deferred>>,
 }
 
+impl Open {
+    /// The snapshot of the next statement, if it has been taken already.
+    pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
+        match &self.reading {
+            Some(reader) => reader.main().read_ts_taken(),
+            None => self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken(),
+        }
+    }
+}
+
 /// What the settings will be when the transaction has ended.
 #[derive(Clone)]
 pub(super) struct ChangedSettings {
@@ -84,7 +95,7 @@ pub(super) struct Savepoint {
     /// Of the row locks.
     pub rows: kv::LockPlace,
     /// The release of later row locks that an error has begun. It must end before rows are locked again.
-    pub unlocking: Option<Shared<BoxFuture<'static, ()>>>,
+    pub unlocking: Option<LockRelease>,
     /// Of the advisory locks.
     pub advisory: usize,
     /// Of the tables used, and of those locked in strong modes.
@@ -125,6 +136,8 @@ pub(super) struct Transaction {
     pub profile: Option<Arc<crate::query::profile::Profile>>,
     /// The cumulative statistics, once the running statement has asked for them.
     pub cumulative: Option<Arc<super::cumulative::Cumulative>>,
+    /// The release of row locks that the last abort has begun.
+    pub lock_release: Option<LockRelease>,
 }
 
 /// 25P02.
@@ -229,6 +242,15 @@ impl Session {
             }
             Isolation::RepeatableRead | Isolation::Serializable => begun,
         })
+    }
+
+    /// Takes the transaction's one snapshot before its first query waits for a table, as PostgreSQL does. `None` if there is none to take.
+    pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
+        let open = self.open(false)?;
+        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
+            return Ok(None);
+        }
+        Ok(self.txn().await?.read_ts_taken())
     }
 
     /// The open transaction, begun now if need be, to lock by: its snapshot is taken when something is read.
@@ -499,12 +521,29 @@ impl Session {
         }
     }
 
+    /// Waits, for a second at most, until the locks that an error has ended are free. Call it before the error is sent, so that
+    /// another session's NOWAIT or SKIP LOCKED does not meet them afterwards.
+    pub async fn await_lock_release(&mut self) {
+        let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
+        select(pin!(self.locks_released()), timeout).await;
+    }
+
+    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
+    pub(super) async fn locks_released(&mut self) {
+        if let Some(release) = self.transaction.lock_release.take() {
+            release.await;
+        }
+        self.backend.advisory.freed().await;
+        self.transaction.tables.left().await;
+    }
+
     /// An error ends the innermost subtransaction at once, so its locks do not wait for ROLLBACK TO.
-    fn unlock_since_savepoint(&self, open: &mut Open) {
+    fn unlock_since_savepoint(&mut self, open: &mut Open) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
         let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
         savepoint.unlocking = Some(unlocking.clone());
+        self.transaction.lock_release = Some(unlocking.clone());
         self.gateway.config().spawn.spawn(unlocking.boxed());
         self.backend.advisory.end_since(savepoint.advisory);
         self.transaction.fence.end_since(used);
@@ -517,6 +556,9 @@ impl Session {
             learned::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
+        }
+        if let State::Open(open) | State::Failed { kept: Some(open), .. } = &self.transaction.state {
+            self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
         }
         self.end(false);
         self.transaction.tables.end(queues);

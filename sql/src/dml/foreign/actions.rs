@@ -63,7 +63,7 @@ impl Integrity<'_> {
     ) -> SqlResult<Vec<Pair>> {
         let target = Target::new(Table::clone(child)).in_session(self.settings);
         let deleting = action == Action::Cascade && gone.iter().all(|gone| gone.new.is_none());
-        let mode = if deleting { RowLockMode::KeyWrite } else { RowLockMode::NoKeyUpdate };
+        let mode = if deleting { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite };
         let keys: Vec<Vec<Datum>> = gone.iter().map(|gone| gone.old.clone()).collect();
         // An action that runs as a statement reads the transaction's snapshot. Locking the newest children gives 40001 for later ones.
         let crosschecked = match self.links.locking.isolation {
@@ -207,14 +207,19 @@ impl Integrity<'_> {
         Ok(fresh)
     }
 
-    /// For each key that is gone: SET DEFAULT would leave its children with the same key.
-    pub(super) fn kept_by_defaults(&self, child: &Table, key: &ForeignKeyDescriptor, gone: &[Gone]) -> Vec<bool> {
+    /// For each key that is gone: SET DEFAULT would leave its children with the same key. `None` for a default that only the row
+    /// engine computes, which may be any key.
+    pub(super) fn kept_by_defaults(
+        &self,
+        child: &Table,
+        key: &ForeignKeyDescriptor,
+        gone: &[Gone],
+    ) -> Vec<Option<bool>> {
         let types = types_of(child, &key.columns);
-        // A default that only the row engine computes may be any key.
         let is_kept = |gone| {
             self.fresh_values(child, key, Action::SetDefault, std::slice::from_ref(gone))
                 .ok()
-                .is_none_or(|fresh| fresh.iter().any(|(old, new)| *old == name_of(new, &types)))
+                .map(|fresh| fresh.iter().any(|(old, new)| *old == name_of(new, &types)))
         };
         gone.iter().map(is_kept).collect()
     }

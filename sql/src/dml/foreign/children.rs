@@ -64,9 +64,9 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn run(mut self, txn: &Txn) -> SqlResult<Vec<Found>> {
+    async fn run(mut self, txn: &Txn, path: Path) -> SqlResult<Vec<Found>> {
         let table = &self.child.table;
-        match path(table, &self.key.columns) {
+        match path {
             _ if self.wanted.is_empty() => {}
             Path::Primary(width) => {
                 let form = KeyForm::primary(table);
@@ -163,7 +163,8 @@ impl Integrity<'_> {
                 wanted.push(values);
             }
         }
-        Search { child, key, types, wanted, names, any, found: Vec::new() }.run(txn).await
+        let path = path(&self.links.catalog.readable_at(&child.table, txn.read_ts_taken()), &key.columns);
+        Search { child, key, types, wanted, names, any, found: Vec::new() }.run(txn, path).await
     }
 
     /// The children, locked, as they are.

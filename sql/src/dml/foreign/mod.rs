@@ -159,7 +159,7 @@ impl Integrity<'_> {
     /// Makes good what a statement has done to rows of `table`. 23503 where that is impossible.
     pub async fn settle(&self, table: &Table, pairs: Vec<Pair>) -> SqlResult<()> {
         let mut rounds = VecDeque::from([(Arc::clone(table), pairs)]);
-        let (mut checks, mut touched) = (Vec::new(), 0);
+        let (mut checks, mut immediate, mut touched) = (Vec::new(), Vec::new(), 0);
         while let Some((table, pairs)) = rounds.pop_front() {
             touched += pairs.len();
             if touched > MAX_ROWS {
@@ -182,7 +182,14 @@ impl Integrity<'_> {
                         _ => {
                             if action == Action::SetDefault {
                                 let kept = self.kept_by_defaults(&child, &key, &gone);
-                                checks.extend(parents.zip(kept).filter(|(_, kept)| *kept).map(|(check, _)| check));
+                                for (check, kept) in parents.zip(kept) {
+                                    match kept {
+                                        // The check belongs to the action, and an action is never deferred.
+                                        Some(true) => immediate.push(check),
+                                        Some(false) => {}
+                                        None => checks.push(check),
+                                    }
+                                }
                             }
                             let changed = self.carry_out(&child, &key, action, &gone).await?;
                             if !changed.is_empty() {
@@ -193,6 +200,7 @@ impl Integrity<'_> {
                 }
             }
         }
+        self.check(immediate).await?;
         self.check_or_put_off(checks).await
     }
 

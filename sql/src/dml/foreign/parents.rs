@@ -148,7 +148,16 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        Parents::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
+        Parents::new(parent, key)?.present(&self.newest_index_reader(parent, key)?, keys).await
+    }
+
+    /// Reads the referenced index as it is now. 40001 for a serializable transaction whose one snapshot is older than that index.
+    fn newest_index_reader(&self, parent: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Txn> {
+        let txn = self.reader.at_fresh_snapshot().txn(parent.storage_id).clone();
+        match self.links.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken()) {
+            true => Err(SqlError::serialization("A referenced index was created since the transaction began.")),
+            false => Ok(txn),
+        }
     }
 
     fn key_share(&self, on_locked: OnLocked) -> RowLock {
@@ -219,8 +228,13 @@ impl Integrity<'_> {
         let (codec, types) = (TableCodec::new(parent), types_of(parent, &key.referenced));
         let mut missing = vec![false; entries.len()];
         let mut open: Vec<usize> = (0..entries.len()).collect();
+        let is_index_newer = self.links.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
         for _ in 0..MAX_ROUNDS {
-            let reading = if self.one_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
+            let reading = if self.one_snapshot() && !is_index_newer {
+                txn.clone()
+            } else {
+                self.newest_index_reader(parent, key)?
+            };
             let asked: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
             let (mut there, mut rows) = (Vec::new(), Vec::new());
             for (place, value) in open.drain(..).zip(reading.get_many(&asked).await?) {
@@ -233,6 +247,9 @@ impl Integrity<'_> {
                 }
             }
             let locked = txn.lock_rows(&rows, &self.patiently()).await?;
+            if is_index_newer {
+                self.links.locking.check(txn, &locked)?;
+            }
             for ((place, row_key), row) in there.into_iter().zip(&rows).zip(locked) {
                 let values = match &row.value {
                     Some(value) => Some(at(&codec.decode(row_key, value)?, &key.referenced)),

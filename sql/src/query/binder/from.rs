@@ -190,8 +190,8 @@ impl Binder<'_> {
     /// A table with all its columns.
     fn table(&mut self, table: &Table) -> SqlResult<(LogicalPlanBuilder, Vec<Held>)> {
         let names = Vec::from_iter(table.columns.iter().map(|column| self.name(stem(&column.name))));
-        let provider =
-            RegionTable::new(Arc::clone(table), &names, self.context.statistics.get(&table.storage_id).cloned());
+        let readable = self.context.catalog.readable_at(table, self.context.read_ts).into_owned();
+        let provider = RegionTable::new(readable, &names, self.context.statistics.get(&table.storage_id).cloned());
         // A scalar subquery that names the whole key becomes a join.
         let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
         let provider = provider_as_source(Arc::new(if is_in_expression { provider.with_key() } else { provider }));

@@ -99,6 +99,8 @@ pub struct Surroundings<'a> {
     pub member: Option<&'a Table>,
     /// For sequences.
     pub catalog: &'a Arc<CatalogSnapshot>,
+    /// The statement's snapshot, if it has been taken. Newer indexes are not read.
+    pub read_ts: Option<proto::Timestamp>,
     /// What runs wait by.
     pub clock: &'a Arc<dyn kv::Clock>,
     /// The session.

@@ -24,7 +24,7 @@ fn mode(lock: &RowLockStatus) -> &'static str {
     match lock.mode() {
         RowLockMode::Probe | RowLockMode::KeyShare => "FOR KEY SHARE",
         RowLockMode::Share => "FOR SHARE",
-        RowLockMode::NoKeyUpdate => "FOR NO KEY UPDATE",
+        RowLockMode::NoKeyUpdate | RowLockMode::NoKeyWrite => "FOR NO KEY UPDATE",
         RowLockMode::Update | RowLockMode::KeyWrite => "FOR UPDATE",
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
         match mode {
             RowLockMode::Probe | RowLockMode::KeyShare => "AccessShareLock",
             RowLockMode::Share => "RowShareLock",
-            RowLockMode::NoKeyUpdate => "ExclusiveLock",
+            RowLockMode::NoKeyUpdate | RowLockMode::NoKeyWrite => "ExclusiveLock",
             RowLockMode::Update | RowLockMode::KeyWrite => "AccessExclusiveLock",
         }
     }

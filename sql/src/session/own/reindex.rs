@@ -170,7 +170,7 @@ impl Session {
             let pending = self.open(false)?.pending.get_or_insert_with(|| Arc::new(Pending::new(&base)));
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             set_state(&mut valid, index.id, true, false);
-            Arc::make_mut(pending).put_indexed(Arc::new(valid), complete_at);
+            Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
             self.schema_changes += 1;
         }
         Ok(())

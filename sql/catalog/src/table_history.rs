@@ -1,0 +1,47 @@
+//! Which snapshots can read a table by its present descriptor. PURE.
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+
+use proto::Timestamp;
+
+use crate::descriptor::{Table, TableDescriptor};
+
+/// When a gateway has learned of the changes of one table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TableHistory {
+    /// The last change of its storage, columns, indexes or inheritance.
+    pub(crate) changed_at: Timestamp,
+    /// The last move of its rows to other keys.
+    pub(crate) rewritten_at: Timestamp,
+    /// By index id: the first timestamp at which the index is known to be complete.
+    pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
+}
+
+impl TableHistory {
+    /// Records that `new` has replaced `old` at `ts`.
+    pub(crate) fn record(&mut self, old: &TableDescriptor, new: &TableDescriptor, ts: Timestamp) {
+        let key = |table: &TableDescriptor| Vec::from_iter(table.key.iter().map(|at| table.columns[*at].id));
+        if old.storage_id != new.storage_id || key(old) != key(new) {
+            self.rewritten_at = ts;
+        }
+        self.indexed_at.retain(|id, _| new.stored_indexes().any(|(known, _)| known == *id));
+        let added = new.stored_indexes().filter(|index| index.1 && !old.stored_indexes().any(|known| known == *index));
+        self.indexed_at.extend(added.map(|(id, _)| (id, ts)));
+    }
+
+    /// Whether an index may lack entries at `ts`.
+    pub(crate) fn is_index_newer(&self, index: u32, ts: Timestamp) -> bool {
+        self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)
+    }
+
+    /// The descriptor with only those indexes public that are complete at `ts`.
+    pub(crate) fn readable_at<'a>(&self, table: &'a Table, ts: Timestamp) -> Cow<'a, Table> {
+        if self.changed_at <= ts {
+            return Cow::Borrowed(table);
+        }
+        let mut table = TableDescriptor::clone(table);
+        table.indexes.iter_mut().for_each(|index| index.public &= !self.is_index_newer(index.id, ts));
+        table.special_indexes.iter_mut().for_each(|index| index.public &= !self.is_index_newer(index.id, ts));
+        Cow::Owned(Arc::new(table))
+    }
+}
