@@ -9,6 +9,8 @@
 //! in which they are asked for, on all nodes, and setval holds at once. What CACHE keeps back is lost when the node stops.
 //!
 //! A statement that draws many values one by one reserves ahead, and gives the rest back at its end.
+//!
+//! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. That is a weak table lock, so it costs no message.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -18,16 +20,22 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
+use bytes::Bytes;
 use catalog::{
+    Entered, Fence,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
     store,
+    table_locks::Mode,
 };
 use lru::LruCache;
 use parking_lot::Mutex;
+
+use crate::table_locks::{Ask, TableLocks, Wanted};
 
 /// Sequences a node has values of; of one that is used least the values are lost.
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
@@ -114,6 +122,16 @@ pub struct Sequences {
     seen: Mutex<Seen>,
     /// The running statement belongs to a read-only transaction.
     read_only: AtomicBool,
+    lock_owner: Mutex<Option<LockOwner>>,
+    lock_timeout: Mutex<Option<Duration>>,
+}
+
+/// The open transaction of a session, which owns the locks on the sequences that the session uses.
+#[derive(Clone)]
+pub(crate) struct LockOwner {
+    pub txn: kv::Txn,
+    pub fence: Arc<Fence>,
+    pub tables: Arc<TableLocks>,
 }
 
 #[derive(Default)]
@@ -141,7 +159,48 @@ impl fmt::Debug for Sequences {
 impl Sequences {
     /// Of a new session.
     pub fn new(pools: Arc<Pools>) -> Self {
-        Sequences { pools, seen: Mutex::default(), read_only: AtomicBool::default() }
+        Sequences {
+            pools,
+            seen: Mutex::default(),
+            read_only: AtomicBool::default(),
+            lock_owner: Mutex::default(),
+            lock_timeout: Mutex::default(),
+        }
+    }
+
+    /// A transaction begins, or with `None` ends.
+    pub(crate) fn set_lock_owner(&self, owner: Option<LockOwner>) {
+        *self.lock_owner.lock() = owner;
+    }
+
+    /// Sets `lock_timeout` for the statements from now on.
+    pub fn set_lock_timeout(&self, timeout: Option<Duration>) {
+        *self.lock_timeout.lock() = timeout;
+    }
+
+    /// Locks a sequence in a weak mode, and returns its definition under that lock. 40P01, 55P03; 42P01 when it was dropped.
+    async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
+        loop {
+            let LockOwner { txn, fence, tables } = {
+                let owner = self.lock_owner.lock();
+                let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
+                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == Entered::Yes {
+                    return match owner.tables.catalog().sequence(sequence.id) {
+                        Some(newest) if newest.version > sequence.version => Ok(Arc::clone(newest)),
+                        None if sequence.published => Err(SqlError::undefined_table(&sequence.name)),
+                        _ => Ok(Arc::clone(sequence)),
+                    };
+                }
+                owner.clone()
+            };
+            let timeout = *self.lock_timeout.lock();
+            let ask = Ask { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
+            let wanted = Wanted { table: sequence.id, mode, held: fence.held(sequence.id) };
+            fence.wants(Some((sequence.id, mode)));
+            let waited = Box::pin(tables.wait(&txn, wanted, &ask)).await;
+            fence.wants(None);
+            waited?;
+        }
     }
 
     /// Sets the access mode for the statements from now on.
@@ -158,6 +217,11 @@ impl Sequences {
     /// nextval, `count` times. 2200H at the limit, 42P01 when the sequence is gone.
     pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        self.draw(sequence, count).await
+    }
+
+    async fn draw(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         let ahead =
             self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
@@ -173,13 +237,14 @@ impl Sequences {
     /// nextval in a statement that has called it `calls` times before. [`Sequences::give_back`] has to follow the statement.
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
         self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
         if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
         {
             let block = store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end)).await?;
             self.seen.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
         }
-        self.next(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+        self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
 
     /// Gives back what was reserved ahead. After a failure, or when the future is dropped, the values stay a gap.
@@ -201,6 +266,7 @@ impl Sequences {
         if txn.is_historical() {
             return store::sequence_value(txn, sequence).await;
         }
+        let sequence = &self.lock(sequence, Mode::AccessShare).await?;
         self.give_back().await;
         store::sequence_value(&self.pools.client.begin().await?, sequence).await
     }
@@ -225,6 +291,7 @@ impl Sequences {
     /// setval; 22003 for a value beyond the sequence's limits.
     pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
         self.check_writable(sequence, "setval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         sequence.check(value)?;
         self.seen.lock().ahead.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;

@@ -26,6 +26,8 @@ pub struct Family {
     pub parents: Vec<u32>,
     /// Ids of its partitions, or of the tables that inherit from it.
     pub children: Vec<u32>,
+    /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table leave it out.
+    pub detach_pending: Option<u32>,
     /// What stands behind PARTITION BY. Such a table has no rows of its own.
     pub partitioned_by: Option<String>,
     /// Which rows of its parent it has.
@@ -65,10 +67,13 @@ pub struct Partition {
 }
 
 impl Family {
-    /// The rows of the table are the same, and in the same tables.
+    /// The rows of the table are the same, and in the same tables, in the later version `other`.
+    /// The end of a pending detach does not count: it has waited for all users of that partition.
     pub fn has_same_rows(&self, other: &Family) -> bool {
-        (&self.parents, &self.children, &self.partitioned_by, &self.partition)
-            == (&other.parents, &other.children, &other.partitioned_by, &other.partition)
+        let stays = |child: &&u32| Some(**child) != self.detach_pending;
+        (&self.parents, &self.partitioned_by, &self.partition)
+            == (&other.parents, &other.partitioned_by, &other.partition)
+            && self.children.iter().filter(stays).eq(other.children.iter().filter(stays))
     }
 
     /// Its rows are not only those that are kept under its own storage id.
@@ -102,6 +107,8 @@ pub(super) struct FamilyRecord {
     parents: Vec<u32>,
     #[prost(uint32, repeated, tag = "2")]
     children: Vec<u32>,
+    #[prost(uint32, optional, tag = "12")]
+    detach_pending: Option<u32>,
     #[prost(string, optional, tag = "3")]
     partitioned_by: Option<String>,
     #[prost(message, optional, tag = "4")]
@@ -134,6 +141,7 @@ impl From<&Family> for FamilyRecord {
             referrers,
             parents,
             children,
+            detach_pending,
             partitioned_by,
             partition,
             materialized,
@@ -147,6 +155,7 @@ impl From<&Family> for FamilyRecord {
         FamilyRecord {
             parents,
             children,
+            detach_pending,
             partitioned_by,
             partition,
             referrers,
@@ -165,6 +174,7 @@ impl From<FamilyRecord> for Family {
         let FamilyRecord {
             parents,
             children,
+            detach_pending,
             partitioned_by,
             partition,
             referrers,
@@ -179,6 +189,7 @@ impl From<FamilyRecord> for Family {
             referrers,
             parents,
             children,
+            detach_pending,
             partitioned_by,
             partition,
             materialized,

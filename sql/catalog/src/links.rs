@@ -14,12 +14,31 @@ impl CatalogSnapshot {
     }
     /// The tables whose columns and constraints follow those of a table: its partitions, those that inherit from it, and theirs. Itself first.
     pub fn descendants(&self, table: u32) -> Vec<&Table> {
+        self.descendants_where(table, |_| true)
+    }
+    /// The descendants whose rows belong to a table for this session. The table itself is first.
+    pub fn visible_descendants(&self, table: u32) -> Vec<&Table> {
+        self.descendants_where(table, |child| !self.omits_partition(child.id) && !self.is_other_temporary(child))
+    }
+    /// A table and those of its partitions in which foreign keys find their rows.
+    fn referenced_partitions(&self, table: u32) -> Vec<&Table> {
+        self.descendants_where(table, |child| child.family.partition.is_some() && !self.is_detach_pending(child.id))
+    }
+    /// DETACH PARTITION CONCURRENTLY has begun to detach this partition, and has not finished.
+    pub fn is_detach_pending(&self, partition: u32) -> bool {
+        self.partitioned(partition).is_some_and(|parent| parent.family.detach_pending == Some(partition))
+    }
+    /// The partition's detach is pending, and the session's snapshot is not older than that.
+    pub fn omits_partition(&self, partition: u32) -> bool {
+        self.is_detach_pending(partition) && !self.searched().snapshot_partitions.contains(&partition)
+    }
+    fn descendants_where(&self, table: u32, is_wanted: impl Fn(&Table) -> bool) -> Vec<&Table> {
         let mut found: Vec<&Table> = self.by_id(table).into_iter().collect();
         let mut at = 0;
         while let Some(table) = found.get(at).copied() {
             at += 1;
             for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
-                if !found.iter().any(|known| known.id == child.id) {
+                if is_wanted(child) && !found.iter().any(|known| known.id == child.id) {
                     found.push(child);
                 }
             }
@@ -47,7 +66,7 @@ impl CatalogSnapshot {
         while let Some(table) = written.get(at).and_then(|id| self.by_id(*id)) {
             at += 1;
             for parent in
-                table.foreign_keys.iter().flat_map(|key| self.with_partitions(key.parent)).map(|parent| parent.id)
+                table.foreign_keys.iter().flat_map(|key| self.referenced_partitions(key.parent)).map(|parent| parent.id)
             {
                 if !reached.contains(&parent) {
                     reached.push(parent);
@@ -69,7 +88,7 @@ impl CatalogSnapshot {
     pub fn reached_by_insert(&self, table: u32) -> Vec<(u32, Mode)> {
         let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
         let mut reached = vec![(table, Mode::RowExclusive)];
-        for parent in keys.flat_map(|key| self.with_partitions(key.parent)).map(|parent| parent.id) {
+        for parent in keys.flat_map(|key| self.referenced_partitions(key.parent)).map(|parent| parent.id) {
             if !reached.iter().any(|(known, _)| *known == parent) {
                 reached.push((parent, Mode::RowShare));
             }
@@ -133,7 +152,7 @@ impl CatalogSnapshot {
     /// The tables that hold the rows which a foreign key references, each with the key [within](Self::key_within) it.
     pub fn holders(&self, key: &ForeignKeyDescriptor) -> SqlResult<Vec<(&Table, ForeignKeyDescriptor)>> {
         let holders =
-            self.with_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());
+            self.referenced_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());
         holders.map(|holder| Ok((holder, self.key_within(key, holder)?))).collect()
     }
 }

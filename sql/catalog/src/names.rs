@@ -419,6 +419,12 @@ impl<'a> Wanted<'a> {
         self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
     }
 
+    /// The ids of the partitions that a statement which runs leaves out, because their detach is pending.
+    fn omitted_partitions(&self) -> Vec<u32> {
+        let pending = self.tables.values().filter_map(|table| table.family.detach_pending);
+        pending.filter(|id| self.runs && self.tables.contains_key(id) && self.snapshot.omits_partition(*id)).collect()
+    }
+
     fn names(&self) -> SqlResult<Arc<Names>> {
         self.kept().map(|kept| Arc::clone(&kept.names))
     }
@@ -427,7 +433,13 @@ impl<'a> Wanted<'a> {
         let snapshot = self.snapshot;
         let sources = || Sources {
             tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
-            detached: self.tables.values().filter(|table| self.is_detached(table)).map(|table| table.id).collect(),
+            detached: self
+                .tables
+                .values()
+                .filter(|table| self.is_detached(table))
+                .map(|table| table.id)
+                .chain(self.omitted_partitions())
+                .collect(),
             objects: self.objects.values().copied().cloned().collect(),
             sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
             system: self.system.clone(),
@@ -468,6 +480,7 @@ impl<'a> Wanted<'a> {
         self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
+        self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
         Ok(making.names)
     }
 }

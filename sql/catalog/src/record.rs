@@ -604,6 +604,7 @@ mod tests {
                 referrers: vec![100, 107],
                 parents: vec![90],
                 children: vec![108],
+                detach_pending: Some(108),
                 partitioned_by: Some("LIST (k)".into()),
                 partition: Some(Partition { bound: "DEFAULT".into(), constraint: "true".into() }),
                 materialized: Some(false),

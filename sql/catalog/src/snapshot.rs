@@ -57,6 +57,8 @@ pub struct Searched {
     pub builtins_at: usize,
     /// The user.
     pub actor: Actor,
+    /// The ids of the partitions whose pending detach is newer than the transaction's snapshot.
+    pub snapshot_partitions: Vec<u32>,
 }
 
 impl Default for Searched {
@@ -68,13 +70,14 @@ impl Default for Searched {
             temporary_at: 0,
             builtins_at: 0,
             actor: Actor::default(),
+            snapshot_partitions: Vec::new(),
         }
     }
 }
 
 impl Searched {
     /// The schema that a statement means by `pg_temp`, or any other.
-    fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
+    pub fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
         if schema == "pg_temp" { &self.temporary } else { schema }
     }
     /// The schemas that are looked through, with the temporary schema in its place.
@@ -114,7 +117,7 @@ pub struct CatalogSnapshot {
     searched: Searched,
     /// From then on this gateway knows of every change.
     known_from: Timestamp,
-    /// Tables that were made while this gateway ran, and when it heard of them.
+    /// Tables that were made, or had a partition detached concurrently, while this gateway ran, and when it heard of them.
     made_by: SharedMap<u32, Timestamp>,
     /// Tables that changed while this gateway ran.
     histories: SharedMap<u32, TableHistory>,
@@ -544,6 +547,9 @@ impl CatalogSnapshot {
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
                 (Some(old), Some(new)) if old.version != new.version => {
+                    if old.family.detach_pending != new.family.detach_pending {
+                        self.made_by.insert(id, ts);
+                    }
                     (Change::between(old, new), new.has_index_beyond(old))
                 }
                 (Some(_), None) => {

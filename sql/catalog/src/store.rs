@@ -84,6 +84,11 @@ pub fn id_key(table: u32, id: u32) -> Bytes {
     key.freeze()
 }
 
+/// The key of an object's owner, privileges and policies.
+pub fn protection_key((database, oid): crate::protection::ProtectionKey) -> Bytes {
+    [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
+}
+
 /// XX001.
 pub fn corrupt(what: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
@@ -237,8 +242,8 @@ pub async fn write(
 /// The rows of the system tables that `changes` write.
 fn written(changes: &Changes) -> Vec<Written> {
     let row = |table, id, value| Written { key: id_key(table, id), value };
-    let protections = changes.protections.iter().map(|((database, oid), change)| Written {
-        key: [&id_key(PROTECTIONS, *database)[..], &oid.to_be_bytes()].concat().into(),
+    let protections = changes.protections.iter().map(|(key, change)| Written {
+        key: protection_key(*key),
         value: change.after.as_deref().map(record::versioned),
     });
     (changes.dropped.iter().map(|table| row(DESCRIPTORS, table.id, None)))

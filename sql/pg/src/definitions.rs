@@ -297,6 +297,14 @@ impl Names {
         columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect()
     }
 
+    /// Name, type and type modifier of each attribute of a composite type; `None` for another object.
+    pub fn columns_of_composite(&self, id: u32) -> Option<Vec<(String, u32, i32)>> {
+        let room = oids::of_object(id);
+        let own = self.catalog().relations().find(|own| own.kind == RelKind::Composite && room.contains(&own.oid))?;
+        let columns = own.columns.iter().filter(|column| !column.dropped);
+        Some(columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect())
+    }
+
     /// `attnum` and type of each attribute of a composite type; none for another object.
     pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
         let room = oids::of_object(id);

@@ -55,6 +55,11 @@ impl Names {
         self.catalog_mut().attach_partition(oid_of(id), oid_of(parent), bound)
     }
 
+    /// A partition's rows no longer belong to its parent. It keeps the triggers that it has from there.
+    pub fn detach(&mut self, id: u32) -> Result<()> {
+        self.catalog_mut().detach_partition(oid_of(id))
+    }
+
     /// A table that is there has the columns of these, and its rows are among theirs.
     pub fn inherit(&mut self, id: u32, parents: &[u32]) -> Result<()> {
         self.catalog_mut().set_inherits(oid_of(id), parents.iter().map(|parent| oid_of(*parent)).collect())

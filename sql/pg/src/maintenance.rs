@@ -41,6 +41,14 @@ pub struct Reindex {
     pub concurrently: bool,
 }
 
+/// The value of a Boolean option. An option without a value is on.
+fn is_on(value: Option<&Node>) -> bool {
+    match value {
+        Some(Node::String(word)) => !["false", "off"].iter().any(|off| word.eq_ignore_ascii_case(off)),
+        value => !matches!(value, Some(Node::Integer(0))),
+    }
+}
+
 impl Reindex {
     /// Reads a text that begins with REINDEX. 42601 with the position in bytes, 0A000 for the option TABLESPACE.
     pub fn parse(text: &str) -> Result<Self> {
@@ -50,12 +58,8 @@ impl Reindex {
         let mut concurrently = false;
         for option in reindex.params.iter().flatten() {
             let Node::DefElem(option) = option else { continue };
-            let is_off = match &option.arg {
-                Some(Node::String(word)) => ["false", "off"].iter().any(|off| word.eq_ignore_ascii_case(off)),
-                value => matches!(value, Some(Node::Integer(0))),
-            };
             match option.defname.as_deref().unwrap_or_default() {
-                "concurrently" => concurrently = !is_off,
+                "concurrently" => concurrently = is_on(option.arg.as_ref()),
                 "verbose" => {}
                 "tablespace" => return Err(not_yet("REINDEX with TABLESPACE")),
                 other => {
@@ -87,6 +91,10 @@ pub struct Maintenance {
     pub kept: Vec<Kept>,
     /// ANALYZE, or VACUUM with that option.
     pub analyzes: bool,
+    /// The option FULL.
+    pub full: bool,
+    /// The option SKIP_LOCKED.
+    pub skip_locked: bool,
 }
 
 /// The tables of VACUUM and ANALYZE.
@@ -112,10 +120,16 @@ impl Maintenance {
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
             return Err(Error::internal("not one statement"));
         };
-        let is_analyze =
-            |option: &Node| matches!(option, Node::DefElem(said) if said.defname.as_deref() == Some("analyze"));
-        let analyzes = matches!(&statement.node, Node::VacuumStmt(said) if !said.is_vacuumcmd || said.options.iter().flatten().any(is_analyze));
-        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes });
+        let vacuum = if let Node::VacuumStmt(vacuum) = &statement.node { Some(vacuum) } else { None };
+        let has_option = |name: &str| {
+            vacuum.iter().flat_map(|vacuum| vacuum.options.iter().flatten()).any(|option| match option {
+                Node::DefElem(option) => option.defname.as_deref() == Some(name) && is_on(option.arg.as_ref()),
+                _ => false,
+            })
+        };
+        let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
+        let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
+        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked });
         match &statement.node {
             Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),
             Node::VacuumStmt(analyze) => said("ANALYZE", None, tables(&analyze.rels)),

@@ -95,11 +95,9 @@ impl Altering<'_> {
                 Box::pin(family::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
-            A::Detach { concurrently: true, .. } if !alone.single => {
-                let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            A::Detach { partition, mode } => {
+                Box::pin(super::detach::run(place, pending, (table, catalog.relation(partition)?), *mode)).await?
             }
-            A::Detach { partition, .. } => family::detach(place, pending, table, catalog.relation(partition)?).await?,
             A::Inherit(parent) => family::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => family::disinherit(pending, table, catalog.relation(parent)?)?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,

@@ -186,6 +186,7 @@ async fn run_passes(
     }
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
+        super::detach::check_alterable(&pending.catalog, &table, &action)?;
         heirs::check(&pending.catalog, &table, &action)?;
         if let Some(notice) = skipped_column(&table, &action)? {
             notices.push(notice);

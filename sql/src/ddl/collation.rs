@@ -35,6 +35,11 @@ pub fn set(table: &mut TableDescriptor, at: usize, collation: Option<&RelationNa
     Ok(())
 }
 
+/// The name of the collation that a column with this COLLATE clause gets.
+pub fn stored_name(clause: Option<&RelationName>) -> &str {
+    clause.filter(|name| !matches!(find(name), Some((_, None)))).map_or("default", |name| name.name.as_str())
+}
+
 /// The collation of the column with an id, unless that is the default.
 pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
     let oid = table.annotation(Topic::Collation, id)?.parse().ok()?;

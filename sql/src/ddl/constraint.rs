@@ -193,7 +193,7 @@ async fn add_check(
     Ok(())
 }
 
-fn names_of(table: &TableDescriptor) -> Vec<String> {
+pub(super) fn names_of(table: &TableDescriptor) -> Vec<String> {
     let checks = table.checks.iter().map(|check| &check.name);
     let keys = table.foreign_keys.iter().map(|key| &key.name);
     let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);

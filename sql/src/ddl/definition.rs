@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
-    access::Class,
+    access::{Class, Securable},
     acl,
     annotation::Topic,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
     system::{functions, made, oids},
+    types::{ColumnType, PgType},
 };
 use pg::ddl::{
     CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
@@ -33,6 +34,9 @@ pub struct Definitions {
 
 /// What a LIKE clause gives to the table `new`. 42P01, 42501 without SELECT, 42809 for a sequence or an index.
 pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) -> SqlResult<Definitions> {
+    if let Some(columns) = of_composite_type(catalog, &like.table)? {
+        return Ok(Definitions { columns, ..Definitions::default() });
+    }
     let found = catalog.securable_relation(&like.table.pair())?;
     let (schema, name) = (found.schema.as_deref(), &found.name);
     if matches!(found.class, Class::Sequence | Class::Index) {
@@ -52,6 +56,29 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) 
     };
     let columns = made::views(catalog)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
     Ok(Definitions { columns: columns.iter().flatten().map(name_and_type).collect(), ..Definitions::default() })
+}
+
+/// The attributes of the composite type that a relation's name means, if it means one. 42501 without USAGE.
+fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Option<Vec<ColumnDefinition>>> {
+    let searched = catalog.searched();
+    let schemas = name
+        .schema
+        .as_deref()
+        .map_or_else(|| Vec::from_iter(searched.schemas()), |schema| vec![searched.meant(schema)]);
+    for schema in schemas.into_iter().take_while(|schema| !catalog.has_relation(schema, &name.name)) {
+        let Some(object) = catalog.named(pg::ObjectKind::Type, schema, &name.name) else { continue };
+        let attributes = catalog::names::about(object.id, catalog)?.columns_of_composite(object.id);
+        let Some((attributes, found)) = attributes.zip(Securable::object(object)) else { continue };
+        catalog.check_schema_usage(&found)?;
+        catalog.check(&found, acl::USAGE)?;
+        let column = |(name, oid, type_mod): (String, u32, i32)| {
+            let pg_type =
+                PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type of column \"{name}\"")))?;
+            Ok(name_and_type(&ColumnDescriptor::new(0, name, ColumnType { pg_type, type_mod })))
+        };
+        return attributes.into_iter().map(column).collect::<SqlResult<Vec<_>>>().map(Some);
+    }
+    Ok(None)
 }
 
 /// What `like` includes of a table, for the table `new`.

@@ -1,4 +1,4 @@
-//! ALTER DOMAIN. The tables with a column of the domain are locked, and their rows must keep a new constraint.
+//! ALTER DOMAIN. The rows of the tables with a column of the domain must keep a new constraint.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
     names,
+    table_locks::Mode,
 };
 use pg::{
     ObjectKind, aliases,
@@ -34,6 +35,24 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
             .filter(move |(_, column)| catalog.parts_of_type(column.column_type.pg_type.oid()).contains(&id));
         own.map(move |(at, _)| (table, at))
     })
+}
+
+/// The type of the column at a position is the domain `id`, or a domain over it.
+fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
+    let own = pg::types::row(table.columns[at].column_type.pg_type.oid());
+    let bases = std::iter::successors(own, |row| pg::types::row(row.base));
+    bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(id))
+}
+
+/// The table locks of the statement. Only the validation of a constraint keeps writers out.
+pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let validates = match &alter.change {
+        DomainChange::Rename(old, new) => old == new,
+        change => matches!(change, DomainChange::NotNull(true) | DomainChange::Add(..)),
+    };
+    let Some(domain) = find(catalog, alter).ok().filter(|_| validates) else { return Vec::new() };
+    let checked = columns(catalog, domain.id).filter(|(table, at)| is_of_domain(table, *at, domain.id));
+    checked.map(|(table, _)| (table.id, Mode::Share)).collect()
 }
 
 /// The change of domain `id` with its new expression bound.
@@ -112,8 +131,7 @@ async fn check_rows(
         _ => return Ok(()),
     };
     let column = &table.columns[at];
-    let bases = std::iter::successors(pg::types::row(column.column_type.pg_type.oid()), |row| pg::types::row(row.base));
-    if !bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(domain.id)) {
+    if !is_of_domain(table, at, domain.id) {
         let message =
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -1,4 +1,4 @@
-//! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH and DETACH PARTITION, INHERIT, NO INHERIT.
+//! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH PARTITION, INHERIT, NO INHERIT.
 //!
 //! A new partition, or table that inherits, is written out as a table with all that it has from its parents; then both sides learn of each
 //! other. The crate `pg` says whether bounds overlap, and which condition the rows of a partition meet.
@@ -58,6 +58,7 @@ pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTabl
     if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
         return Ok(vec![exists]);
     }
+    super::inherited_constraints::check_between_parents(&pending.catalog, &parents, &create.columns)?;
     let unknown = || SqlError::internal(format!("table {name} was not made"));
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
     if let Some(by) = &create.partition_key {
@@ -162,9 +163,7 @@ fn with_inherited(
 
 fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
     match (one, other) {
-        (Constraint::Check(a), Constraint::Check(b)) => {
-            a.name == b.name && pg::binding::same_expression(&a.expr, &b.expr)
-        }
+        (Constraint::Check(a), Constraint::Check(b)) => a.name == b.name,
         _ => one == other,
     }
 }
@@ -194,6 +193,7 @@ fn merged(
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
                 .with_detail(detail));
         }
+        check_attributes(known, column, what)?;
     }
     check_generation(known, column, what == "column")?;
     known.value = column.value.clone().or(known.value.take());
@@ -202,11 +202,26 @@ fn merged(
     Ok(Some(at))
 }
 
+/// 42P21 for two definitions of a column with different collations, 42804 for different storage modes.
+fn check_attributes(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
+    let name = &new.name;
+    let [one, other] = [known, new].map(|column| super::collation::stored_name(column.collation.as_ref()));
+    if one != other {
+        return Err(SqlError::new(SqlState("42P21"), format!("{what} \"{name}\" has a collation conflict"))
+            .with_detail(format!("\"{one}\" versus \"{other}\"")));
+    }
+    if new.storage.is_some() && known.storage.is_some() && known.storage != new.storage {
+        let message = format!("{what} \"{name}\" has a storage parameter conflict");
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    Ok(())
+}
+
 /// An inherited generated column keeps its expression. `is_own`: the table itself says `new`; otherwise another parent does.
 fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {
-            ColumnValue::Generated(expr) => Ok(expr.clone()),
+            ColumnValue::Generated(_) => Ok(()),
             ColumnValue::Identity(_) => Err("identity"),
             ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
         })
@@ -217,10 +232,7 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
         (Some(Ok(_)), Some(Err(what)), true) => {
             invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
         }
-        (Some(Ok(one)), Some(Ok(other)), false) if pg::binding::same_expression(&one, &other) => return Ok(()),
-        (Some(Ok(_)), Some(Ok(_)), false) => {
-            invalid(format!("column \"{name}\" inherits conflicting generation expressions"))
-        }
+        (Some(Ok(_)), Some(Ok(_)), false) => return Ok(()),
         (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
             SqlError::new(SqlState::DATATYPE_MISMATCH, format!("inherited column \"{name}\" has a generation conflict"))
         }
@@ -375,7 +387,7 @@ async fn enter(
     Ok(())
 }
 
-fn change_family(pending: &mut Pending, table: u32, change: impl FnOnce(&mut Family)) {
+pub(super) fn change_family(pending: &mut Pending, table: u32, change: impl FnOnce(&mut Family)) {
     let Some(table) = pending.catalog.by_id(table) else { return };
     let mut new = foreign_key::next(table);
     change(&mut new.family);
@@ -433,7 +445,10 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
     let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
     let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
     for parent in &left {
-        change_family(pending, *parent, |family| family.children.retain(|child| *child != table));
+        change_family(pending, *parent, |family| {
+            family.children.retain(|child| *child != table);
+            family.detach_pending.take_if(|child| *child == table);
+        });
     }
     if !left.is_empty() {
         change_family(pending, table, |family| {
@@ -461,7 +476,7 @@ fn wrong_kind(message: impl Into<String>) -> SqlResult<()> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
 
-fn check_partitioned(table: &Table) -> SqlResult<()> {
+pub(super) fn check_partitioned(table: &Table) -> SqlResult<()> {
     table.family.partitioned_by.as_ref().map(drop).ok_or_else(|| not_partitioned(format!("table \"{}\"", table.name)))
 }
 
@@ -497,29 +512,6 @@ pub async fn attach(
         for key in &table.foreign_keys {
             let member = now(pending);
             foreign_key::inherit(place.gateway, pending, (&member, table), key, place.alone).await?;
-        }
-    }
-    Ok(())
-}
-
-/// DETACH PARTITION. 23503 when a foreign key references one of its rows.
-pub async fn detach(place: Place<'_>, pending: &mut Pending, table: &Table, partition: &Table) -> SqlResult<()> {
-    check_partitioned(table)?;
-    if !table.family.children.contains(&partition.id) {
-        let message = format!("relation \"{}\" is not a partition of relation \"{}\"", partition.name, table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
-    }
-    leave(pending, partition.id, Some(table.id))?;
-    let catalog = &pending.catalog;
-    for (child, key) in catalog.keys_on(table) {
-        let Some(parent) = catalog.by_id(key.parent) else { continue };
-        if let Some(values) =
-            validate::first_orphan((place.gateway, place.alone), catalog, (child, parent), key).await?
-        {
-            let (child, key) = catalog.declared_key(child, key);
-            let message =
-                format!("removing partition \"{}\" violates foreign key constraint \"{}\"", partition.name, key.name);
-            return Err(crate::dml::foreign::referenced(child, parent, key, &values).with_message(message));
         }
     }
     Ok(())
@@ -595,6 +587,10 @@ fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescript
         if own.column_type != column.column_type {
             let (table, name) = (&table.name, &column.name);
             return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
+        }
+        if super::collation::of_column(table, own.id) != super::collation::of_column(parent, column.id) {
+            let message = format!("child table \"{}\" has different collation for column \"{}\"", table.name, own.name);
+            return Err(SqlError::new(SqlState("42P21"), message));
         }
         if own.generated.is_none() && column.generated.is_some() {
             return wrong(format!("column \"{}\" in child table must be a generated column", column.name));

@@ -3,14 +3,14 @@
 //! Writes check only the constraints of the table that stores the row. So these must imply the parent's constraints.
 
 use catalog::{
-    CatalogSnapshot, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
     names,
 };
 use pg::{
     binding::TextKind,
-    ddl::{CheckClause, Constraint},
+    ddl::{CheckClause, ColumnDefinition, Constraint},
 };
 
 use super::Pending;
@@ -71,7 +71,7 @@ pub fn check_declared(
     clauses: &[Constraint],
 ) -> SqlResult<()> {
     for clause in clauses {
-        let Constraint::Check(CheckClause { name: Some(name), expr, .. }) = clause else { continue };
+        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit }) = clause else { continue };
         for parent in parents {
             let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
                 continue;
@@ -80,13 +80,69 @@ pub fn check_declared(
             if differ(&pending.catalog, (table, &own), (parent, &inherited.expr))? {
                 return Err(duplicate(table, name));
             }
+            if *no_inherit {
+                let message =
+                    format!("constraint \"{name}\" conflicts with inherited constraint on relation \"{}\"", table.name);
+                return Err(SqlError::new(SqlState("42P17"), message));
+            }
         }
     }
     Ok(())
 }
 
+/// The parents of a new table must agree: 42710 for different CHECK constraints of one name, 42611 for different defaults or generation
+/// expressions of a column to which the table's `own` definition gives no value.
+pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: &[ColumnDefinition]) -> SqlResult<()> {
+    let pairs =
+        || parents.iter().enumerate().flat_map(|(at, later)| parents[..at].iter().map(move |earlier| (earlier, later)));
+    for (earlier, later) in pairs() {
+        for check in later.checks.iter().filter(|check| !check.no_inherit) {
+            let name = &check.name;
+            if let Some(known) = earlier.checks.iter().find(|known| known.name == *name && !known.no_inherit)
+                && differ(catalog, (earlier, &known.expr), (later, &check.expr))?
+            {
+                let message =
+                    format!("check constraint name \"{name}\" appears multiple times but with different expressions");
+                return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+            }
+        }
+    }
+    for (earlier, later) in pairs() {
+        for (_, column) in later.visible() {
+            let name = &column.name;
+            let Some(known) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
+            let is_overridden = own.iter().any(|own| own.name == *name && own.value.is_some());
+            if !is_overridden && values_conflict(catalog, (earlier, known), (later, column))? {
+                let conflict = |what: &str| {
+                    SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {what}"))
+                };
+                return Err(match column.generated {
+                    Some(_) => conflict("generation expressions"),
+                    None => {
+                        conflict("default values").with_hint("To resolve the conflict, specify a default explicitly.")
+                    }
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Both columns have a default or a generation expression, and these differ.
+fn values_conflict(
+    catalog: &CatalogSnapshot,
+    (table, column): (&TableDescriptor, &ColumnDescriptor),
+    (other_table, other): (&TableDescriptor, &ColumnDescriptor),
+) -> SqlResult<bool> {
+    match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
+        [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
+        [Some(text), Some(other_text)] => differ(catalog, (table, text), (other_table, other_text)),
+        _ => Ok(false),
+    }
+}
+
 /// Whether two expressions, each over its own table, differ by more than their spelling.
-fn differ(
+pub fn differ(
     catalog: &CatalogSnapshot,
     one: (&TableDescriptor, &str),
     other: (&TableDescriptor, &str),

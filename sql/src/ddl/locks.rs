@@ -3,17 +3,19 @@
 //! Names that mean nothing lock nothing: the statement itself says so, or skips them.
 
 use catalog::{
-    CatalogSnapshot, Entity, Table, TableDescriptor, access::Securable, acl, dependency::Closure, name::RelationName,
-    table_locks::Mode,
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::Closure,
+    descriptor::TEMPORARY, name::RelationName, table_locks::Mode,
 };
 use pg::{
     ObjectKind,
-    ddl::{AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, ExpressionForm},
+    ddl::{
+        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, TableTarget,
+    },
 };
 
 use super::{alter, alter_table, drop::Request, family};
 
-/// Ids of tables and how they are locked, in the order of the statement.
+/// Ids of tables and sequences, and how they are locked, in the order of the statement.
 pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     match statement {
@@ -23,10 +25,16 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
             locks.named(&create.table, mode);
         }
         Ddl::Truncate(truncate) => {
-            truncate.tables.iter().for_each(|target| locks.truncate(&target.name, truncate.cascade));
+            truncate.tables.iter().for_each(|target| locks.truncate(target, truncate.cascade));
+            for sequence in catalog.sequences().filter(|_| truncate.restart_identity) {
+                if sequence.owner.is_some_and(|owner| locks.found.contains(&(owner.table, Mode::AccessExclusive))) {
+                    locks.sequence(sequence, Mode::AccessExclusive);
+                }
+            }
         }
         Ddl::AlterTable(alter) => locks.alter(alter),
-        Ddl::CreateSequence(_) | Ddl::AlterSequence(_) | Ddl::DropCollation { .. } => {}
+        Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
+        Ddl::CreateSequence(_) | Ddl::DropCollation { .. } => {}
     }
     locks.found
 }
@@ -91,6 +99,19 @@ impl<'a> Locks<'a> {
         Some(table)
     }
 
+    /// No other session uses a temporary sequence.
+    fn sequence(&mut self, sequence: &Sequence, mode: Mode) {
+        if !sequence.schema.starts_with(TEMPORARY) {
+            self.add(sequence.id, mode);
+        }
+    }
+
+    fn named_sequence(&mut self, name: &RelationName, mode: Mode) {
+        if let Ok(sequence) = self.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
+            self.sequence(sequence, mode);
+        }
+    }
+
     /// A table that gets or loses an heir. Its default partition changes, and the tables that it references get a referrer.
     fn parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
@@ -145,6 +166,7 @@ impl<'a> Locks<'a> {
                     let keys = table.foreign_keys.iter().filter(|key| key.name == name);
                     keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
                 }
+                Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
                 Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
                     object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
                 }
@@ -157,11 +179,10 @@ impl<'a> Locks<'a> {
         table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
     }
 
-    fn truncate(&mut self, name: &RelationName, cascade: bool) {
-        let mut reached: Vec<&Table> = self.named(name, Mode::AccessExclusive).into_iter().collect();
-        for member in reached.first().map_or_else(Vec::new, |table| self.catalog.descendants(table.id)) {
-            self.add(member.id, Mode::AccessExclusive);
-        }
+    fn truncate(&mut self, target: &TableTarget, cascade: bool) {
+        let Ok(table) = self.catalog.relation(&target.name) else { return };
+        let mut reached = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
+        reached.iter().for_each(|member| self.add(member.id, Mode::AccessExclusive));
         let mut at = 0;
         while let Some(table) = reached.get(at).copied().filter(|_| cascade) {
             at += 1;
@@ -175,7 +196,9 @@ impl<'a> Locks<'a> {
     }
 
     fn alter(&mut self, alter: &AlterTable) {
-        let Some(table) = alter_table::table(self.catalog, alter) else { return };
+        let Some(table) = alter_table::table(self.catalog, alter) else {
+            return self.named_sequence(&alter.name, Mode::AccessExclusive);
+        };
         // The strongest mode comes first: two statements that upgrade their locks would deadlock.
         let mode = |action| alter_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
@@ -196,6 +219,25 @@ impl<'a> Locks<'a> {
                     alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
                 }
                 AlterAction::AttachIndex(_) => {}
+                AlterAction::AlterColumn(name, change) => {
+                    let mode = match change {
+                        ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
+                        ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
+                        _ => continue,
+                    };
+                    let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
+                    if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
+                        self.sequence(sequence, mode);
+                    }
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
+                    self.named(partition, Mode::ShareUpdateExclusive);
+                    table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
+                    self.named(partition, Mode::AccessExclusive);
+                    self.defaults(table);
+                }
                 _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
                     self.parent(table);
                     self.below(other.id, Mode::AccessExclusive);
@@ -211,7 +253,9 @@ fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
     Some(match action {
         AlterAction::AttachIndex(_) => return None,
         _ if of_index => Mode::ShareUpdateExclusive,
-        AlterAction::Hint(_) | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
+        AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
+        | AlterAction::Hint(_)
+        | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
         AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
             Mode::ShareRowExclusive
         }

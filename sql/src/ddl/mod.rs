@@ -29,6 +29,7 @@ pub mod create_table;
 pub mod database;
 pub mod default;
 pub mod definition;
+mod detach;
 pub mod domain;
 pub mod drop;
 mod expressions;

@@ -102,6 +102,7 @@ impl Renumbering {
         table.texts_mut().into_iter().for_each(|(_, text)| *text = pg::aliases::renumber(text, |id| self.id(id)));
         let family = &mut table.family;
         self.renumber(family.referrers.iter_mut().chain(&mut family.parents).chain(&mut family.children));
+        self.renumber(&mut family.detach_pending);
         for topic in [Topic::Parameters, Topic::OperatorClasses, Topic::LocalCheck] {
             for member in old.member_ids() {
                 table.annotate(topic, member, None);

@@ -24,9 +24,8 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
-        let members = if target.only { vec![table] } else { catalog.descendants(table.id) };
-        for member in members.into_iter().filter(|member| member.id == table.id || !catalog.is_other_temporary(member))
-        {
+        let members = if target.only { vec![table] } else { catalog.visible_descendants(table.id) };
+        for member in members {
             if !tables.iter().any(|known| known.id == member.id) {
                 tables.push(Arc::clone(member));
             }

@@ -110,6 +110,21 @@ pub async fn each_violation<B>(
     Ok(None)
 }
 
+/// Whether several rows have one of `values` in an index, or with `None` any value. Takes no locks.
+pub async fn has_duplicate(
+    txn: &Txn,
+    table: &Table,
+    index: &IndexDescriptor,
+    values: Option<Vec<Vec<Datum>>>,
+) -> SqlResult<bool> {
+    let Some(values) = values else {
+        return Ok(each_violation(txn, table, index, ControlFlow::Break).await?.is_some());
+    };
+    let form = KeyForm::secondary(table, index);
+    let keys = values.iter().map(|values| form.key_of(values)).collect::<SqlResult<Vec<Bytes>>>()?;
+    Ok(several(txn, &keys).await?.is_some())
+}
+
 /// The first two entries of the first of these values that has more than one.
 async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
     for some in values.chunks(LOOKS_AT_ONCE) {

@@ -16,6 +16,8 @@ use crate::advisory::{Ask, Name, Scope};
 
 /// Longest wait: what does not fit is cut to it, as nobody waits so long.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
+/// How often `pg_terminate_backend` looks whether the session has ended.
+const TERMINATION_POLL: Duration = Duration::from_millis(20);
 /// `pg_type.oid`
 const PG_SNAPSHOT: u32 = 5038;
 const TXID_SNAPSHOT: u32 = 2970;
@@ -92,8 +94,10 @@ impl Session {
         }
     }
 
-    /// Of a session on any node: whether there is one. The timeout is taken and not waited for: it ends as soon as its node hears of it.
+    /// Signals a session on any node, and returns whether there is one. A second argument is how many milliseconds to wait for its end.
     async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+        let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
+            .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
         let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
         // A process id that nobody has.
         let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
@@ -107,7 +111,21 @@ impl Session {
             targets.iter().try_for_each(|target| self.check_signal(&target.user, terminate))?;
         }
         let signal = SignalRequest { pid, terminate, ..Default::default() };
-        Ok(Datum::Bool(client.signal(signal).await?))
+        let (exists, clock) = (client.signal(signal).await?, Arc::clone(&self.gateway.config().clock));
+        let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
+        if !exists || timeout_ms == 0 {
+            return Ok(Datum::Bool(exists));
+        }
+        while clock.now() < deadline {
+            clock.sleep(TERMINATION_POLL).await;
+            let gateways = client.gateways().await?;
+            if gateways.iter().all(|(_, gateway)| gateway.sessions.iter().all(|session| session.pid != pid)) {
+                return Ok(Datum::Bool(true));
+            }
+        }
+        let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
+        self.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        Ok(Datum::Bool(false))
     }
 
     /// The transaction's id is its start timestamp: who has begun before it is not in its snapshot.

@@ -67,6 +67,7 @@ impl Guard {
 struct Shared {
     requested: AtomicBool,
     terminated: OnceLock<SqlError>,
+    closing: AtomicBool,
     wake: Notify,
     memory: Account,
 }
@@ -91,13 +92,20 @@ impl CancelToken {
     pub(crate) fn reset(&self) {
         self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
     }
+    /// The session is closing. No request, earlier or later, interrupts its cleanup.
+    pub(crate) fn begin_closing(&self) {
+        self.0.closing.store(true, Ordering::Release);
+    }
+    fn is_requested(&self) -> bool {
+        self.0.requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
+    }
     /// 57014 or 57P01 when a cancel was requested.
     pub(crate) fn check(&self) -> SqlResult<()> {
-        if self.0.requested.load(Ordering::Acquire) { Err(self.error()) } else { Ok(()) }
+        if self.is_requested() { Err(self.error()) } else { Ok(()) }
     }
     /// Completes with the error when a cancel is requested.
     pub(crate) async fn cancelled(&self) -> SqlError {
-        self.wait_for(|| self.0.requested.load(Ordering::Acquire)).await;
+        self.wait_for(|| self.is_requested()).await;
         self.error()
     }
     /// Completes with the error when the session has to end.

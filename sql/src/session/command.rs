@@ -433,12 +433,7 @@ impl Session {
         match statement {
             SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
             SchemaStatement::Domain(alter) => {
-                let tables = |catalog: &CatalogSnapshot| {
-                    let columns =
-                        domain::find(catalog, alter).into_iter().flat_map(|found| domain::columns(catalog, found.id));
-                    Vec::from_iter(columns.map(|(table, _)| (table.id, Mode::Share)))
-                };
-                self.lock_for("ALTER DOMAIN", tables).await?;
+                self.lock_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
             }
             SchemaStatement::Materialized(change) => {
                 self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
@@ -500,6 +495,22 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<&'static str> {
+        let notices = self.notices.len();
+        for _ in 0..MAX_DDL_RETRIES {
+            if let Some(tag) = self.try_change_schema(statement, single).await? {
+                return Ok(tag);
+            }
+            self.notices.truncate(notices);
+        }
+        Err(SqlError::serialization("Other sessions went on changing the privileges of the objects."))
+    }
+
+    /// `None`: the statement has waited for another change of the same privileges, and has to run again.
+    async fn try_change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<Option<&'static str>> {
         let late_lock = match single {
             true => self.begin_online(statement).await?,
             false => self.begin_change(statement).await.map(|()| None)?,
@@ -539,13 +550,30 @@ impl Session {
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
-        self.check_tables_not_in_use(ddl, (&*before, &pending), tag)?;
+        self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
+        if !self.lock_protections(&pending, tag).boxed().await? {
+            return self.discard_changes(pending, &before).map(|()| None);
+        }
         self.keep_changes(pending)?;
         if alone.late_lock.is_some() {
             // A change that copies no rows has not taken the lock yet.
             self.lock_changed(&statement).await?;
         }
-        Ok(tag)
+        Ok(Some(tag))
+    }
+
+    /// Forgets a statement's changes, and deletes the rows and index entries that it has loaded.
+    fn discard_changes(&mut self, mut pending: Pending, before: &CatalogSnapshot) -> SqlResult<()> {
+        if let Some(earlier) = &self.open(false)?.pending {
+            pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
+            pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
+        }
+        if !pending.changes.put_objects.is_empty() {
+            catalog::learned::learn(before);
+        }
+        self.gateway.collect(pending.unpublished);
+        self.gateway.collect_indexes(pending.unpublished_indexes);
+        Ok(())
     }
 
     /// The session's settings with the time of its transaction.

@@ -100,6 +100,9 @@ use self::{
 };
 use crate::{gateway::Gateway, table_locks::TableLocks};
 
+/// How long a closing session waits for the locks that it needs to drop its temporary objects.
+const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
+
 /// What the startup packet says.
 #[derive(Clone, Debug, Default)]
 pub struct Startup {
@@ -180,6 +183,7 @@ impl Session {
             tables,
             cursors: Default::default(),
             procedure_catalog: None,
+            snapshot_catalog: None,
             profile: None,
             cumulative: None,
             lock_release: None,
@@ -281,10 +285,14 @@ impl Session {
         }
         changes
     }
-    /// Ends the session: rolls back what is open. Dropping it does the same.
+    /// Ends the session: rolls back what is open, and drops its temporary objects. Dropping the session only rolls back.
     pub async fn close(&mut self) {
+        (self.active, self.copy_in) = (Active::Nothing, None);
         self.portals.clear();
         self.rollback();
+        self.backend.cancel.begin_closing();
+        self.settings.typed.lock_timeout = None;
+        self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
         self.drop_temporary().await;
         tracing::debug!(user = %self.backend.user, gateway = self.gateway.id(), "session closed");
     }

@@ -280,7 +280,12 @@ impl Session {
             portal.plan.check_populated(&snapshot)?;
             let past = portal.plan.as_of.is_some() || self.is_past();
             match self.enter_fence(&portal.plan.tables, &snapshot, past)? {
-                Entered::Yes => return Ok(None),
+                Entered::Yes => {
+                    if matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable) {
+                        self.transaction.snapshot_catalog.get_or_insert(snapshot);
+                    }
+                    return Ok(None);
+                }
                 Entered::Blocked(table, mode) => return Ok(Some((table, mode))),
                 Entered::Stale => {}
             }

@@ -30,8 +30,10 @@ impl SeenCatalogs {
         if *catalog.searched() == searched {
             return Arc::clone(catalog);
         }
-        if catalog.private {
-            return Arc::new(catalog.seen_from(searched));
+        if catalog.private || !searched.snapshot_partitions.is_empty() {
+            let mut seen = catalog.seen_from(searched);
+            seen.private = true;
+            return Arc::new(seen);
         }
         if let Some(known) = self.0.lock().get(&searched).filter(|known| known.version == catalog.version) {
             return Arc::clone(known);
@@ -49,7 +51,7 @@ pub(super) struct View(Mutex<Option<Seen>>);
 struct Seen {
     catalog: Arc<CatalogSnapshot>,
     path: Arc<[String]>,
-    session: (Actor, bool),
+    session: (Actor, bool, Option<u64>),
     seen: Arc<CatalogSnapshot>,
 }
 
@@ -76,11 +78,21 @@ impl Session {
             }
         }
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
-        Searched { database, path: path.into(), temporary, temporary_at, builtins_at, actor }
+        let snapshot_partitions = self.older_catalog(catalog).map_or_else(Vec::new, |older| {
+            let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
+            pending.filter(|id| !older.is_detach_pending(*id)).collect()
+        });
+        Searched { database, path: path.into(), temporary, temporary_at, builtins_at, actor, snapshot_partitions }
+    }
+
+    /// The catalog at the transaction's snapshot, if that is older than `catalog`.
+    fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
+        self.transaction.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
     }
 
     pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary));
+        let older = self.older_catalog(&catalog).map(|older| older.version);
+        let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
         let mut view = self.view.0.lock();
         let is_same = |known: &&Seen| {
             Arc::ptr_eq(&known.catalog, &catalog) && Arc::ptr_eq(&known.path, path) && known.session == session

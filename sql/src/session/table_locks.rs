@@ -6,12 +6,14 @@ use catalog::{
     CatalogSnapshot, Entered, Table, acl,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
+    store,
     table_locks::Mode,
 };
 use pg::ddl::Lock;
 
 use super::{Session, portal::Running, run::guarded};
 use crate::{
+    ddl::Pending,
     dml::locking,
     table_locks::{Ask, Wanted, not_available},
 };
@@ -36,7 +38,7 @@ impl Session {
         for target in &lock.tables {
             let table = self.lock_table(&target.name, mode, &ask).await?;
             let catalog = self.snapshot();
-            for heir in catalog.descendants(table.id).into_iter().skip(1) {
+            for heir in catalog.visible_descendants(table.id).into_iter().skip(1) {
                 if !target.only && !self.is_own(heir.id) {
                     self.lock_id((heir.id, &heir.name), mode, &ask).await?;
                 }
@@ -97,9 +99,35 @@ impl Session {
         }
     }
 
-    /// Only this transaction knows the table.
-    pub(super) fn is_own(&self, table: u32) -> bool {
-        self.catalog.current().by_id(table).is_none()
+    /// Only this transaction knows the table, sequence or object with this id.
+    pub(super) fn is_own(&self, id: u32) -> bool {
+        !self.catalog.current().has(id)
+    }
+
+    /// Locks the records of the owners and privileges that a statement has changed in `pending`, until the transaction ends.
+    /// `false`: another transaction has changed one of them first, and this gateway has that change now.
+    pub(super) async fn lock_protections(&mut self, pending: &Pending, tag: &str) -> SqlResult<bool> {
+        let earlier = self.open(false)?.pending.clone();
+        let mut changes = Vec::from_iter(&pending.changes.protections);
+        changes.retain(|(key, _)| {
+            let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
+            id.is_none_or(|id| !self.is_own(id))
+                && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
+        });
+        if changes.is_empty() {
+            return Ok(true);
+        }
+        let keys = Vec::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
+        let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
+        let txn = self.begun().await?;
+        let lock = self.ask(tag).row_lock(kv::RowLockMode::Update);
+        guarded(self, async {
+            txn.lock_rows(&keys, &lock).await?;
+            tables.reach_version(store::version(&client.begin().await?).await?).await
+        })
+        .await?;
+        let newest = self.catalog.current();
+        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref()))
     }
 
     /// Locks a table by its id.

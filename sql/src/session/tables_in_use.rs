@@ -7,23 +7,35 @@ use catalog::{
 use pg::ddl::{AlterAction, Ddl};
 
 use super::{Session, portal::Hold};
-use crate::ddl::Pending;
+use crate::{ddl::Pending, dml::unique::has_duplicate};
 
 impl Session {
     /// 55006 if a statement has dropped, truncated or rewritten such a table, or names one in ALTER TABLE or CREATE INDEX.
-    pub(super) fn check_tables_not_in_use(
+    pub(super) async fn check_tables_not_in_use(
         &mut self,
         statement: Option<&Ddl>,
         (before, after): (&CatalogSnapshot, &Pending),
         tag: &str,
     ) -> SqlResult<()> {
-        let (firings, checks) = {
+        let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        let (firings, mut checks, unique_values) = {
+            let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
+            let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
             let deferred = self.open(false)?.deferred.lock();
-            (deferred.firing_tables(), deferred.foreign_key_tables())
+            (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed))
         };
+        // PostgreSQL queues the check of a unique constraint only for a value that has met a duplicate.
+        for ((table, index), values) in unique_values {
+            let Some(table) = before.by_id(table) else { continue };
+            let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
+            let (reader, _) = self.reader().await?;
+            let reader = reader.at_fresh_snapshot();
+            if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
+                checks.insert(table.id);
+            }
+        }
         let cursors = self.portals.values().filter(|portal| portal.rows.is_some() && portal.hold != Hold::Done);
         let read = Vec::from_iter(cursors.flat_map(|cursor| cursor.plan.tables.iter().map(|(id, _)| *id)));
-        let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
         for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
             // The rows of a deferred trigger have the columns that their table had when they were written.
             let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {

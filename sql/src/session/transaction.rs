@@ -27,6 +27,7 @@ use crate::{
     },
     notify,
     reader::Reader,
+    sequence::LockOwner,
     table_locks::TableLocks,
 };
 
@@ -132,6 +133,8 @@ pub(super) struct Transaction {
     pub cursors: pg::refcursors::SharedCursors,
     /// The catalog of the transaction that a procedure has begun during the client's statement. Such a statement must not run again.
     pub procedure_catalog: Option<Arc<CatalogSnapshot>>,
+    /// The catalog of the first query, if the transaction keeps that query's snapshot.
+    pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
     /// Where the running statement records its reads, for EXPLAIN ANALYZE.
     pub profile: Option<Arc<crate::query::profile::Profile>>,
     /// The cumulative statistics, once the running statement has asked for them.
@@ -277,6 +280,8 @@ impl Session {
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
         self.backend.begins(txn.start_ts(), isolation, started_us);
         self.backend.advisory.begins(txn);
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
         self.open(false)
     }
 
@@ -578,6 +583,8 @@ impl Session {
             let changes = self.settings.restore(values);
             self.changes.extend(changes);
         }
+        self.transaction.snapshot_catalog = None;
+        self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.transaction.cursors.lock().close_since(0);
         self.backend.ends();

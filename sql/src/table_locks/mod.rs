@@ -40,7 +40,7 @@
 //! | `barriers` | what a gateway knows of strong locks |
 //! | `strong` | the three steps, and the way back |
 //! | `weak` | waiting at a barrier |
-//! | `writers` | waiting for who writes a table now, while others go on |
+//! | `writers` | waiting for who writes or uses a table now, while others go on |
 
 mod strong;
 mod weak;
@@ -50,7 +50,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
-    Fence, LeasedCatalog,
+    CatalogSnapshot, Fence, LeasedCatalog,
     error::{SqlError, SqlResult, SqlState},
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
@@ -104,7 +104,8 @@ impl Ask {
         self.timeout.map(|limit| clock.now() + limit)
     }
 
-    fn row_lock(&self, mode: RowLockMode) -> RowLock {
+    /// The same request for a row lock.
+    pub(crate) fn row_lock(&self, mode: RowLockMode) -> RowLock {
         let on_locked = match (self.wait, self.timeout) {
             (false, _) => OnLocked::Refuse,
             (true, Some(limit)) => OnLocked::WaitFor(limit),
@@ -142,11 +143,22 @@ impl TableLocks {
 
     async fn read_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         let (holders, version) = table_locks::read(&txn, table).await?;
+        self.reach_version(version).await?;
+        Ok((txn, holders))
+    }
+
+    /// Waits until this gateway has a catalog version that is committed.
+    pub(crate) async fn reach_version(&self, version: u64) -> SqlResult<()> {
         if version > self.catalog.current_version() {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;
             self.catalog.reached(version).await;
         }
-        Ok((txn, holders))
+        Ok(())
+    }
+
+    /// This gateway's catalog of all databases.
+    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
+        self.catalog.current()
     }
 }
 

@@ -18,6 +18,9 @@ use proto::{Timestamp, wire::TableUse};
 use super::{Ask, FIRST_PAUSE, MAX_PAUSE};
 use crate::gateway::Gateway;
 
+/// The id of no table. A wait is recorded at a row that the waiter has locked, and a shared lock in this queue stops nobody.
+const NO_TABLE: u32 = 0;
+
 /// A session's process id and its transaction; 0: it has no timestamp yet.
 type Writer = (u32, u64);
 
@@ -61,7 +64,24 @@ impl Gateway {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
-        let (clock, key) = (&self.config().clock, record::queue_key(table));
+        let writes = |modes: Modes| modes.iter().any(|mode| mode == Mode::RowExclusive);
+        self.holders_ended((table, writes), (waiter, table), ask).await
+    }
+
+    /// The same for every transaction that locks `table` in any mode. `waiter` has not locked the table.
+    pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &Ask) -> SqlResult<()> {
+        waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+        self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
+    }
+
+    /// Waits for the transactions whose modes `count`. `waiter` has a place in the queue of the table `queue`.
+    async fn holders_ended(
+        &self,
+        (table, count): (u32, impl Fn(Modes) -> bool),
+        (waiter, queue): (Option<&Txn>, u32),
+        ask: &Ask,
+    ) -> SqlResult<()> {
+        let (clock, key) = (&self.config().clock, record::queue_key(queue));
         let until = ask.until(&**clock);
         let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
         loop {
@@ -71,7 +91,9 @@ impl Gateway {
             let others =
                 self.client().gateways().await?.into_iter().map(|(_, answer)| (answer.gateway_id, answer.uses));
             for (gateway, uses) in others.filter(|(gateway, _)| *gateway != own.0).chain([own.clone()]) {
-                writers.answered(gateway, uses.iter().filter_map(|used| writer(table, used)).collect());
+                let holds =
+                    |used: &&TableUse| used.table == table && !used.waits && count(Modes::from_bits(used.modes as u8));
+                writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
             }
             if writers.ended(&live) {
                 return Ok(());
@@ -92,11 +114,6 @@ impl Gateway {
             pause = (pause * 2).min(MAX_PAUSE);
         }
     }
-}
-
-fn writer(table: u32, used: &TableUse) -> Option<Writer> {
-    let writes = Modes::from_bits(used.modes as u8).iter().any(|mode| mode == Mode::RowExclusive);
-    (used.table == table && writes && !used.waits).then_some((used.pid, used.transaction))
 }
 
 #[cfg(test)]

@@ -53,14 +53,18 @@ type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
 /// All of them. Those about privileges are in [`inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
     (pg::partition_tree::PARENT, |names, a| {
-        Ok(names
-            .tree_member(&a[0])
-            .map_or(Datum::Null, |(table, oid)| Datum::Oid(names.above(table, oid).unwrap_or(0))))
+        let Some((table, oid)) = names.tree_member(&a[0]) else { return Ok(Datum::Null) };
+        Ok(Datum::Oid(names.above(table, oid).filter(|_| !names.0.is_detach_pending(table.id)).unwrap_or(0)))
     }),
     (pg::partition_tree::CHILD, |names, a| {
         let member = names.tree_member(&a[0]).filter(|(table, _)| table.family.partitioned_by.is_some());
         let Some((table, oid)) = member else { return Ok(Datum::Null) };
-        let children = table.family.children.iter().filter_map(|id| names.0.by_id(*id));
+        let children = table
+            .family
+            .children
+            .iter()
+            .filter(|id| !names.0.omits_partition(**id))
+            .filter_map(|id| names.0.by_id(*id));
         let mut below = children.filter_map(|child| names.below(child, oid));
         Ok(Datum::Oid(number(&a[1]).and_then(|at| below.nth(at as usize)).unwrap_or(0)))
     }),

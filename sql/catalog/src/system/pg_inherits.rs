@@ -15,7 +15,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("inhrelid", oid(child)),
             ("inhparent", oid(parent)),
             ("inhseqno", int4(number)),
-            ("inhdetachpending", truth(false)),
+            ("inhdetachpending", truth(pg::oids::id_of(child).is_some_and(|id| snapshot.is_detach_pending(id)))),
         ]);
     };
     for table in snapshot.tables() {

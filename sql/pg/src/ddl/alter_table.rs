@@ -77,7 +77,7 @@ pub enum AlterAction {
     /// ALTER INDEX … ATTACH PARTITION.
     AttachIndex(RelationName),
     /// DETACH PARTITION.
-    Detach { partition: RelationName, concurrently: bool },
+    Detach { partition: RelationName, mode: DetachMode },
     /// INHERIT.
     Inherit(RelationName),
     /// NO INHERIT.
@@ -129,6 +129,17 @@ pub enum Hint {
     Unlogged(bool),
     /// A hint that the catalog does not show, with its column.
     Other(Option<String>),
+}
+
+/// The forms of DETACH PARTITION.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DetachMode {
+    /// In one transaction.
+    Immediate,
+    /// CONCURRENTLY. Its first transaction leaves the detach pending.
+    Concurrently,
+    /// FINALIZE: completes a pending detach.
+    Finalize,
 }
 
 /// The triggers that ENABLE or DISABLE names.
@@ -290,7 +301,11 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
             None => A::AttachIndex(source.relation(attach.name.as_deref())?),
         },
         (T::AT_DetachPartition, Some(Node::PartitionCmd(detach))) => {
-            A::Detach { partition: source.relation(detach.name.as_deref())?, concurrently: detach.concurrent }
+            let mode = if detach.concurrent { DetachMode::Concurrently } else { DetachMode::Immediate };
+            A::Detach { partition: source.relation(detach.name.as_deref())?, mode }
+        }
+        (T::AT_DetachPartitionFinalize, Some(Node::PartitionCmd(detach))) => {
+            A::Detach { partition: source.relation(detach.name.as_deref())?, mode: DetachMode::Finalize }
         }
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
@@ -371,7 +386,6 @@ fn unsupported(subcommand: T) -> Error {
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",
-        T::AT_DetachPartitionFinalize => "DETACH PARTITION … FINALIZE",
         _ => return not_yet("this subcommand of ALTER TABLE"),
     };
     not_yet(&format!("ALTER TABLE … {words}"))

@@ -24,7 +24,7 @@ use rupg_common::Result;
 use rupg_sql::nodes::{DropBehavior, List, Node, ObjectType};
 
 pub use self::{
-    alter_table::{AlterAction, AlterTable, ColumnAction, Hint, TriggerSelection},
+    alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
     create_index::{CreateIndex, IndexKey},

@@ -6,6 +6,7 @@ use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
+    types::Datum,
 };
 use pg::{Firing, TriggerModes};
 
@@ -97,6 +98,23 @@ impl Deferred {
             _ => None,
         };
         self.checks.iter().skip(self.checks_before_immediate).filter_map(table).collect()
+    }
+
+    /// The values that wait for the check of a unique constraint, by the ids of table and index. `None` stands for all values.
+    pub fn unique_values(&self, is_wanted: impl Fn(u32) -> bool) -> BTreeMap<(u32, u32), Option<Vec<Vec<Datum>>>> {
+        let mut found: BTreeMap<_, Option<Vec<_>>> = BTreeMap::new();
+        for check in self.checks.iter().filter(|check| is_wanted(check.child)) {
+            match &check.subject {
+                Subject::Value { values } => {
+                    if let Some(known) = found.entry((check.child, check.key)).or_insert(Some(Vec::new())) {
+                        known.push(values.clone());
+                    }
+                }
+                Subject::AllValues => _ = found.insert((check.child, check.key), None),
+                _ => {}
+            }
+        }
+        found
     }
 
     /// The ids of the tables whose triggers wait.

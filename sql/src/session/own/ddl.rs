@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     name::RelationName,
 };
 use futures::future::BoxFuture;
 use pg::{
     access::AccessStatement,
-    ddl::{ColumnValue, CreateTable, Ddl, Lock, Utility},
+    ddl::{AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, Lock, Utility},
     domains::AlterDomain,
 };
 
@@ -92,6 +92,11 @@ impl OwnStatement for WithText<Ddl> {
             Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
                 Box::pin(session.schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
             }
+            Ddl::AlterTable(alter)
+                if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
+            {
+                Box::pin(session.detach_concurrently(change, alter, sql, single))
+            }
             _ => Box::pin(session.schema_change(change, single)),
         }
     }
@@ -121,6 +126,43 @@ impl Session {
                 .filter(|found| found.message == error.message || found.message.contains(" in DEFAULT expression"))
                 .unwrap_or(error)
         })
+    }
+
+    /// DETACH PARTITION CONCURRENTLY: two transactions, and between them a wait for the users of the parent. 25001 in a block.
+    async fn detach_concurrently(
+        &mut self,
+        change: SchemaStatement<'_>,
+        alter: &AlterTable,
+        sql: &str,
+        single: bool,
+    ) -> SqlResult<Running> {
+        if !single {
+            let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let done = self.schema_change(change, true).await?;
+        let before = self.snapshot();
+        let (parent, partition) = match (before.relation(&alter.name), alter.actions[0].relative()) {
+            (Ok(parent), Some(partition)) => (parent, before.relation(partition)?),
+            (Err(error), _) if !alter.if_exists => return Err(error),
+            _ => return Ok(done),
+        };
+        let waiter = self.begun().await?;
+        let (gateway, ask) = (Arc::clone(&self.gateway), self.ask(sql));
+        self.guard().run(gateway.users_ended(parent.id, &waiter, &ask)).await?;
+        self.rollback();
+        let catalog = self.snapshot();
+        let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
+            Some(now) => Ok(RelationName::qualified(&now.schema, &now.name)),
+            None => {
+                let message = format!("{kind} \"{}\" was removed concurrently", table.name);
+                Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+            }
+        };
+        let (name, partition) = (present_name("partitioned table", parent)?, present_name("partition", partition)?);
+        let actions = vec![AlterAction::Detach { partition, mode: DetachMode::Finalize }];
+        let finalize = Ddl::AlterTable(AlterTable { name, actions, ..*alter });
+        self.schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
     }
 
     /// CREATE TABLE with LIKE: the table with the copied columns and constraints, then its indexes and comments.

@@ -1,26 +1,32 @@
-//! ANALYZE collects statistics. For VACUUM, CLUSTER and CHECKPOINT the store does by itself what they ask for, so only what they name is looked at.
+//! ANALYZE collects statistics. For VACUUM, CLUSTER and CHECKPOINT the store does by itself what they ask for, so they only take PostgreSQL's table locks.
 
 use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
     access::Securable,
+    annotation::{Topic, WHOLE},
     error::{Severity, SqlError, SqlResult, SqlState},
+    table_locks::Mode,
 };
 use futures::future::BoxFuture;
 use pg::maintenance::{Kept, Maintenance, RelationName};
 
 use super::{OwnStatement, shared};
-use crate::session::{Session, TransactionStatus, portal::Running};
+use crate::{
+    session::{Session, TransactionStatus, portal::Running},
+    table_locks::Ask,
+};
 
 const PG_CATALOG: &str = "pg_catalog";
+const CLUSTER: &str = "CLUSTER";
 
 pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn OwnStatement>>> {
     Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
 }
 
 impl OwnStatement for Maintenance {
-    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<Running>> {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             if let Some(what) = self.alone.filter(|_| session.transaction.status() == TransactionStatus::InTransaction)
             {
@@ -29,32 +35,83 @@ impl OwnStatement for Maintenance {
             }
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
-            if self.analyzes {
-                analyze(session, &catalog, &self.kept).await?;
+            for (table, is_named) in tables(self, &catalog) {
+                session.maintain(self, &table, is_named).await?;
+                if single {
+                    session.commit().await?;
+                }
             }
             Ok(Running::done(self.tag))
         })
     }
 }
 
-/// Analyses the named tables with their partitions, or all tables. A table of another owner is skipped with a warning.
-async fn analyze(session: &mut Session, catalog: &CatalogSnapshot, named: &[Kept]) -> SqlResult<()> {
-    let table = |Kept { table: (schema, name), .. }: &Kept| catalog.resolve(schema.as_deref(), name).ok().cloned();
-    let tables: Vec<Table> = match named {
-        [] => catalog.tables().cloned().collect(),
-        _ => named.iter().filter_map(table).flat_map(|table| catalog.descendants(table.id)).cloned().collect(),
-    };
-    let owns_database = catalog.check_owner(&Securable::database(&session.backend.database)).is_ok();
-    let statistics = Arc::clone(session.gateway.statistics());
-    for table in tables {
-        if owns_database || catalog.check_owner(&Securable::table(&table)).is_ok() {
-            session.guard().run(statistics.analyze(&table, false)).await?;
-        } else {
-            let message = format!("skipping \"{}\" --- only table or database owner can analyze it", table.name);
-            session.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-        }
+/// The named tables with their partitions, or all tables. The flag is set for those that the statement names.
+fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool)> {
+    if statement.kept.is_empty() {
+        let is_meant = |table: &&Table| match statement.tag {
+            "CHECKPOINT" => false,
+            CLUSTER if table.annotation(Topic::Cluster, WHOLE).is_none() => false,
+            _ => !catalog.is_other_temporary(table),
+        };
+        return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false)).collect();
     }
-    Ok(())
+    let named = statement.kept.iter().filter_map(|kept| catalog.resolve(kept.table.0.as_deref(), &kept.table.1).ok());
+    let members = named.flat_map(|table| catalog.with_partitions(table.id).into_iter().enumerate());
+    members.map(|(at, member)| (Arc::clone(member), at == 0)).collect()
+}
+
+impl Session {
+    /// Runs the statement on one table. A table of another owner, a dropped one, and with SKIP_LOCKED a locked one is skipped.
+    async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {
+        let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
+        if let Err(error) = catalog.check_owner(&Securable::table(table)) {
+            if statement.tag == CLUSTER {
+                return if is_named { Err(error) } else { Ok(()) };
+            }
+            if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
+                let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
+                self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                return Ok(());
+            }
+        }
+        let rewrites = statement.full || statement.tag == CLUSTER;
+        let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
+        let ask = Ask { wait: !statement.skip_locked, ..self.ask(statement.tag) };
+        self.check_current(statement.tag)?;
+        self.catalog.held().await?;
+        let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
+        self.rebase();
+        let exists = self.snapshot().by_id(table.id).is_some();
+        let (state, reason) = match locked {
+            Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+                (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
+            }
+            Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
+            Ok(()) if statement.analyzes => return self.analyze_table(table.id).await,
+            other => return other,
+        };
+        if is_named {
+            let message = format!("skipping {verb} of \"{name}\" --- {reason}");
+            self.notices.push(SqlError::notice(Severity::Warning, state, message));
+        }
+        Ok(())
+    }
+
+    /// Samples a table and its inheritance children. Partitions have their own turn.
+    async fn analyze_table(&mut self, id: u32) -> SqlResult<()> {
+        let locks = |catalog: &CatalogSnapshot| {
+            Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
+        };
+        self.lock_for("ANALYZE", locks).await?;
+        let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+        for table in catalog.visible_descendants(id) {
+            if table.id == id || table.family.partition.is_none() {
+                self.guard().run(statistics.analyze(table, false)).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// 42P01 and 42703 for what is not there.
