@@ -88,3 +88,10 @@ create table no_columns ();
 create table like_empty (like no_columns);
 set client_min_messages = warning;
 drop schema clauses, hidden cascade;
+
+-- The name of an index has its included columns, and numbers the columns that repeat.
+CREATE TABLE index_names (a int, b int);
+CREATE INDEX ON index_names (abs(a)) INCLUDE (b);
+CREATE INDEX ON index_names (a, a);
+CREATE INDEX ON index_names (b, b) INCLUDE (a) WHERE a > 0;
+SELECT indexname FROM pg_indexes WHERE tablename = 'index_names' ORDER BY 1;

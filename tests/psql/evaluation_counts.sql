@@ -64,3 +64,22 @@ with s as (select distinct v from large limit 10), u as (table s) select count(*
 with s as (select id from t order by id desc limit 3) select (select array_agg(id) from s), (select count(*) from s where id < 200), (select id from s limit 1);
 with s as (select 1 / (id - 5) from t limit 100) select count(*) from s a, s b;
 with s as (select distinct v from large limit 10) delete from large where v in (table s) and v + 0 in (table s);
+
+-- Over columns, a volatile expression is neither copied nor moved below groups.
+CREATE TABLE sampled (id int PRIMARY KEY, g int, n int);
+INSERT INTO sampled SELECT i, i % 20 FROM generate_series(1, 200) i;
+SET flaredb.compute_by = 'columns';
+SELECT DISTINCT count(*) FROM sampled GROUP BY g HAVING random() < 0.8;
+SELECT DISTINCT n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s WHERE g > 0 AND random() < 0.8;
+UPDATE sampled SET n = s.n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s WHERE s.g = sampled.g AND random() < 0.8;
+SELECT min(n), max(n) FROM sampled;
+UPDATE sampled SET n = CASE random()::int WHEN 0 THEN id WHEN 1 THEN -id END;
+SELECT count(n) FROM sampled;
+SELECT sum(CASE random() < 0.5 WHEN true THEN 1 WHEN false THEN 1 END) FROM sampled;
+SELECT sum(coalesce(nullif(random()::int, 0), 1)) FROM sampled;
+SELECT sum(random()) = sum(random()) AS same FROM sampled;
+-- An outer reference makes a volatile subquery run for each row, also in a column that nothing reads.
+SELECT count(DISTINCT u) FROM sampled, LATERAL (SELECT gen_random_uuid() AS u, id) l;
+RESET flaredb.compute_by;
+SELECT count(DISTINCT u) FROM sampled LEFT JOIN LATERAL (VALUES (gen_random_uuid(), id)) l (u) ON true;
+SELECT count(DISTINCT (SELECT u FROM (SELECT gen_random_uuid() AS u, id) l)) FROM sampled;

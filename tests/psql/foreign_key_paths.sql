@@ -44,3 +44,22 @@ SELECT * FROM parts ORDER BY 1;
 SELECT * FROM derived ORDER BY 1;
 UPDATE p SET id = CASE id WHEN 4 THEN 1 WHEN 3 THEN 4 ELSE 3 END;
 SELECT * FROM c ORDER BY 1;
+
+-- COPY stores such wide rows by several statements. A parent may still come behind its child.
+\set VERBOSITY sqlstate
+DO $$ BEGIN
+  EXECUTE (SELECT format('CREATE TABLE wide_tree (id int PRIMARY KEY, parent int REFERENCES wide_tree, %s) PARTITION BY RANGE (id)',
+    string_agg(format('c%s int', i), ', ')) FROM generate_series(1, 48) i);
+END $$;
+CREATE TABLE wide_tree_rest PARTITION OF wide_tree DEFAULT;
+\copy wide_tree FROM PROGRAM 'seq -f %g,1001,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,,, 1001' CSV
+COPY wide_tree (id, parent) FROM STDIN;
+2000	2001
+\.
+BEGIN;
+COPY wide_tree (id, parent) FROM STDIN;
+2000	1
+\.
+INSERT INTO wide_tree VALUES (2001, 2002);
+ROLLBACK;
+SELECT count(*) FROM wide_tree;

@@ -16,6 +16,16 @@ pub const SERVER_VERSION_NUM: &str = "150000";
 /// What `version()` answers; drivers parse the number after `PostgreSQL`.
 pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
 
+/// The clock of a session. Times are microseconds since 2000-01-01 UTC.
+pub trait SessionClock: std::fmt::Debug + Send + Sync {
+    /// `clock_timestamp()`.
+    fn now(&self) -> i64;
+    /// The time of the last [`SessionClock::start_statement`].
+    fn statement_start(&self) -> i64;
+    /// Records that a statement of the client begins.
+    fn start_statement(&self);
+}
+
 /// Settings, names and times of a session, as of one statement.
 #[derive(Clone, Debug)]
 pub struct Facts {
@@ -41,8 +51,8 @@ pub struct Facts {
     pub schemas: Vec<String>,
     /// When the transaction began, in microseconds since 2000-01-01 UTC.
     pub transaction_start: i64,
-    /// When the statement began, the same.
-    pub statement_start: i64,
+    /// `None` outside of a session, where the time stands at `transaction_start`.
+    pub clock: Option<Arc<dyn SessionClock>>,
     /// What stands for a process id.
     pub pid: i32,
     /// `check_function_bodies`: what a new function says must stand.
@@ -65,7 +75,7 @@ impl Default for Facts {
             database_id: 0,
             schemas: vec!["public".to_owned()],
             transaction_start: 0,
-            statement_start: 0,
+            clock: None,
             pid: 0,
             check_bodies: false,
             extensions: Arc::default(),

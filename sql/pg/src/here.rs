@@ -297,10 +297,11 @@ impl rupg_func::Session for Here<'_> {
         self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Rc::new(Rows::clone(&table.rows)))
     }
     fn statement_start(&self) -> i64 {
-        self.facts.statement_start
+        // A transaction opens within its first statement, and the two have one timestamp.
+        self.facts.clock.as_ref().map_or(i64::MIN, |clock| clock.statement_start()).max(self.facts.transaction_start)
     }
     fn clock(&self) -> i64 {
-        self.facts.statement_start
+        self.facts.clock.as_ref().map_or(self.facts.transaction_start, |clock| clock.now())
     }
     fn user(&self) -> Cow<'_, str> {
         self.host.authority().map_or(Cow::Borrowed(&*self.facts.user.current), |authority| authority.user_name().into())

@@ -140,6 +140,7 @@ pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables,
 pub use system::SystemColumns;
 pub use tree::Strength;
 pub use triggers::{DeferrableTrigger, Event, Firing, OldAndNew, Operation, Timing, TriggerModes};
+pub use unread::is_volatile;
 
 /// What may cross threads, checked by the compiler.
 const _: () = {

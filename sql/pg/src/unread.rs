@@ -12,7 +12,7 @@ use rupg_analyze::{Expr, ExprKind, Query, SetKind, SetOp, SetTree, SubLinkKind};
 use rupg_types::{Value, oid::BOOL};
 
 use crate::{
-    tree::{Volatility, behaviour, gives_others, set_leaves},
+    tree::{Volatility, behaviour, gives_others, reads_outer, set_leaves},
     walk::{clauses, visit_mut},
 };
 
@@ -84,6 +84,12 @@ fn of_one(query: &mut Query, readers: &BTreeMap<String, usize>) {
         if is_kept || (relation.subquery.is_none() && relation.values.as_ref().is_none_or(|rows| rows.len() != 1)) {
             continue;
         }
+        // An unread column may hold the only outer reference, which makes volatile columns run again for each outer row.
+        if relation.subquery.as_deref().is_some_and(|inner| reads_outer(inner) && gives_others(inner))
+            || (relation.lateral && relation.values.iter().flatten().flatten().any(is_volatile))
+        {
+            continue;
+        }
         let Some(read) = columns_read(query, at) else { continue };
         let relation = &mut query.relations[at];
         // The values of several rows are computed at once.
@@ -133,7 +139,7 @@ fn is_computed(expr: &Expr) -> bool {
 }
 
 /// It gives another value each time, or a subquery of it does.
-pub(crate) fn is_volatile(expr: &Expr) -> bool {
+pub fn is_volatile(expr: &Expr) -> bool {
     let others = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::SubLink(link) => gives_others(&link.query).then_some(()),
         _ => None,

@@ -285,7 +285,8 @@ impl Input {
     fn datum(&self, field: &Bytes, column: &Copied) -> SqlResult<Datum> {
         let name = &self.table.columns[column.column].name;
         if self.layout.kind == Kind::Binary {
-            let read = binary::receive(field, column.column_type).and_then(|datum| column.column_type.fit(datum));
+            let read = binary::receive_in_session(field, column.column_type, &self.settings)
+                .and_then(|datum| column.column_type.fit(datum));
             return read.map_err(|error| {
                 let error = match error.sqlstate {
                     state @ SqlState::INVALID_BINARY_REPRESENTATION => {

@@ -152,8 +152,13 @@ impl Altering<'_> {
         }
         let source = match draws {
             Some(draws) => {
-                let sequence = self.draw(pending, &mut new, at, draws).await?;
-                pending.catalog.sequence(sequence).cloned().map(Source::Drawn)
+                let is_named = matches!(draws, Draws::Named(_));
+                let id = self.draw(pending, &mut new, at, draws).await?;
+                let sequence = pending.catalog.sequence(id).cloned();
+                if is_named && let Some(sequence) = &sequence {
+                    pending.catalog.check_sequence(sequence, catalog::access::SequenceUse::Next(&[]))?;
+                }
+                sequence.map(Source::Drawn)
             }
             None => None,
         };

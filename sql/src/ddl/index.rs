@@ -115,8 +115,16 @@ fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usi
 
 /// The columns' names in one, for the name of an index.
 pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
-    let names: Vec<&str> = columns.iter().map(|at| table.columns[*at].name.as_str()).collect();
-    names.join("_")
+    let mut parts = Vec::new();
+    columns.iter().for_each(|at| push_name_part(&mut parts, &table.columns[*at].name));
+    parts.join("_")
+}
+
+/// Adds a column to the parts of a generated name. A repeated column gets a number.
+pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
+    let mut numbered = std::iter::once(column.to_owned()).chain((1..).map(|number| format!("{column}{number}")));
+    let free = numbered.find(|name| !parts.contains(name));
+    parts.extend(free);
 }
 
 /// The index of a UNIQUE constraint, public; `taken` are names that are about to be taken.

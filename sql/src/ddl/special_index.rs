@@ -95,14 +95,13 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
                 if table.position(name).is_none_or(|at| table.columns[at].hidden) {
                     return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
                 }
-                parts.push(name.to_owned());
+                index::push_name_part(&mut parts, name);
                 (quoted(name), quoted(name))
             }
             None => {
                 let text = key.expr.text.clone();
                 let own = pg::column_name(&text).unwrap_or_else(|| "expr".to_owned());
-                let mut numbered = std::iter::once(own.clone()).chain((1..).map(|number| format!("{own}{number}")));
-                parts.extend(numbered.find(|name| !parts.contains(name)));
+                index::push_name_part(&mut parts, &own);
                 let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
                 (text, label)
             }
@@ -117,6 +116,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         keys.push(SpecialKey { expr: text, column_type });
     }
     create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
+    create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
     let predicate = create.predicate.clone();
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {

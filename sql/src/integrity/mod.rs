@@ -99,7 +99,7 @@ pub async fn check(
     for member in catalog.with_partitions(table) {
         let target = Target::new(Table::clone(member)).in_session(settings);
         let (target, txn) = (&target, reader.txn(member.storage_id));
-        TableCheck { catalog, reader, txn, target, faults: &mut faults }.run().await?;
+        TableCheck { catalog, reader, txn, target, settings, faults: &mut faults }.run().await?;
     }
     Ok(faults)
 }
@@ -110,6 +110,7 @@ struct TableCheck<'a> {
     reader: &'a Reader,
     txn: &'a Txn,
     target: &'a Target,
+    settings: &'a FormatSettings,
     faults: &'a mut Vec<Fault>,
 }
 
@@ -188,7 +189,7 @@ impl TableCheck<'_> {
     }
 
     fn check_domains(&mut self, rows: &[Vec<Datum>]) {
-        let (target, catalog, facts) = (self.target, self.catalog, pg::Facts::default());
+        let (target, catalog, facts) = (self.target, self.catalog, values::facts(self.settings, self.settings.now_us));
         for (at, column) in target.table.visible() {
             let (column_type, oid) = (column.column_type, column.column_type.pg_type.oid());
             if !catalog.has_domain(oid) {

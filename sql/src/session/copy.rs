@@ -22,6 +22,7 @@ use catalog::{
     types::{Datum, PgType},
 };
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pg::{Timing, WriteKind};
 
 use super::{
@@ -101,6 +102,8 @@ struct Inserts {
     /// For as many rows as fit; planned when it is needed first.
     full: Option<Arc<Prepared>>,
     statements: usize,
+    /// The checks of rows whose parents may come with a later statement.
+    later: Arc<Mutex<Later>>,
 }
 
 impl Inserts {
@@ -119,7 +122,7 @@ impl Inserts {
             }
         };
         let types = positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect();
-        Ok(Inserts { text, types, full: None, statements: 0 })
+        Ok(Inserts { text, types, full: None, statements: 0, later: Arc::default() })
     }
 
     fn rows_at_once(&self) -> usize {
@@ -328,10 +331,12 @@ impl Session {
             return Err(SqlError::unsupported("this form of COPY FROM into a table with rules"));
         }
         let (mut input, sink) = if inserts {
-            let input = Input::of_values(&table, copy, &self.settings.format)?;
-            (input, Sink::Insert(Box::new(Inserts::new(&table, copy)?)))
+            let input = Input::of_values(&table, copy, &self.timed_settings())?;
+            let inserts = Inserts::new(&table, copy)?;
+            self.links("COPY FROM STDIN")?.deferred.lock().collect_self_references(table.id, &inserts.later);
+            (input, Sink::Insert(Box::new(inserts)))
         } else {
-            let input = Input::new(target.clone(), copy, &self.settings.format, now_us)?;
+            let input = Input::new(target.clone(), copy, &self.timed_settings(), now_us)?;
             (input, self.sink(&target, single).await?)
         };
         let named = table.named_types().collect::<Vec<_>>().join(" ");
@@ -552,9 +557,11 @@ impl Session {
         copy.input.finish();
         self.copy_rows(copy).await?;
         self.store_copied(copy).await?;
-        let settles = !matches!(copy.sink, Sink::Insert(_)) && copy.target.table.checks_new_rows();
-        if let Sink::Bulk(writer) = std::mem::replace(&mut copy.sink, Sink::Buffer) {
-            self.end_load(*writer).await?;
+        let settles = matches!(copy.sink, Sink::Insert(_)) || copy.target.table.checks_new_rows();
+        match std::mem::replace(&mut copy.sink, Sink::Buffer) {
+            Sink::Bulk(writer) => self.end_load(*writer).await?,
+            Sink::Insert(inserts) => copy.later = std::mem::take(&mut *inserts.later.lock()),
+            Sink::Undecided | Sink::Buffer => {}
         }
         match settles {
             true => self.settle_copied(&copy.target.table, None, &mut copy.later).await,

@@ -183,7 +183,9 @@ impl Session {
                     self.named(text::checked_text(&bytes)?.as_str(), *pg_type)?
                 }
                 (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.settings.format)?,
-                (Some(bytes), Format::Binary) => binary::receive(&bytes, pg_type.plain())?,
+                (Some(bytes), Format::Binary) => {
+                    binary::receive_in_session(&bytes, pg_type.plain(), &self.settings.format)?
+                }
             });
         }
         Ok(Portal { formats: result_formats.to_vec(), ..Portal::new(prepared, values) })

@@ -39,6 +39,7 @@ mod batch;
 mod called;
 mod calls;
 pub mod cancel;
+mod clock;
 mod command;
 mod constraints;
 mod copy;
@@ -205,6 +206,8 @@ impl Session {
             schema_changes: 0,
             view: search_path::View::default(),
         };
+        let clock = clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
+        session.settings.format.clock = Some(Arc::new(clock));
         session.begin_settings(startup).map_err(SqlError::fatal)?;
         session.backend.set_application_name(session.settings.show("application_name")?);
         Ok(session)

@@ -106,6 +106,9 @@ impl Session {
     /// A new statement starts: earlier cancels do not concern it, its time runs.
     pub(super) fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         self.backend.runs(sql, self.gateway.now_us());
+        if let Some(clock) = &self.settings.format.clock {
+            clock.start_statement();
+        }
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.procedure_catalog = None;

@@ -28,7 +28,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
             Ok(value) => Datum::Numeric(value),
             // More digits than ours, or infinity.
             Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-                match opaque::receive(bytes, column_type)? {
+                match opaque::receive(bytes, column_type, &pg::Facts::default())? {
                     Datum::Other(fitted) if !column_type.is_opaque() => Datum::Numeric(receive_numeric(&fitted)?),
                     wide => return Ok(wide),
                 }
@@ -45,10 +45,18 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         PgType::Uuid => Datum::Uuid(fixed(bytes)?),
         PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(fixed(bytes)?)),
         PgType::Void => Datum::Null,
-        other if !other.is_known() => return opaque::receive(bytes, column_type),
+        other if !other.is_known() => return opaque::receive(bytes, column_type, &pg::Facts::default()),
         text => text::parse_plain(&text::checked_text(bytes)?, text, &FormatSettings::default())?,
     };
     column_type.fit(datum)
+}
+
+/// [`receive`] for a client's value. The constraints of a domain see the time, the user and the settings of the session.
+pub fn receive_in_session(bytes: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
+    match pg::oids::object_of(column_type.pg_type.oid()) {
+        Some(_) => opaque::receive(bytes, column_type, &opaque::facts(settings)),
+        None => receive(bytes, column_type),
+    }
 }
 
 fn out_of_range() -> SqlError {

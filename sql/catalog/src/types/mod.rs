@@ -510,6 +510,8 @@ pub struct FormatSettings {
     pub time_zone: pg::Zone,
     /// `extra_float_digits` > 0: the shortest text that reads back as the same float.
     pub shortest_floats: bool,
+    /// For `clock_timestamp()` and `statement_timestamp()`; `None` outside of a session.
+    pub clock: Option<Arc<dyn pg::facts::SessionClock>>,
     /// `bytea_output = escape` instead of hex.
     pub bytea_escape: bool,
     /// `DateStyle`.
@@ -531,6 +533,7 @@ impl Default for FormatSettings {
         FormatSettings {
             time_zone: pg::Zone::utc(),
             shortest_floats: true,
+            clock: None,
             bytea_escape: false,
             date_format: pg::DateFormat::ISO_MDY,
             interval_style: pg::IntervalStyle::Postgres,

@@ -24,7 +24,7 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
         extensions: Arc::clone(&settings.extensions),
         user: settings.user.clone(),
         transaction_start: now,
-        statement_start: now,
+        clock: settings.clock.clone(),
         ..pg::Facts::default()
     }
 }
@@ -52,11 +52,10 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 }
 
 /// The receive function: checks the bytes.
-pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
+pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::Facts) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
-    let facts = pg::Facts::default();
-    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, &facts)?;
-    pg::io::check_domain(pg_type.oid(), &value, &facts)?;
+    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, facts)?;
+    pg::io::check_domain(pg_type.oid(), &value, facts)?;
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
 

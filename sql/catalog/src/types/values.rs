@@ -109,7 +109,7 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
 /// The facts of a run.
 pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::Facts {
     let now = to_epoch(now_us);
-    pg::Facts { transaction_start: now, statement_start: now, ..opaque::facts(settings) }
+    pg::Facts { transaction_start: now, ..opaque::facts(settings) }
 }
 
 /// The settings and the time with which a session of these facts reads literals.

@@ -1,6 +1,9 @@
 //! What a transaction leaves to be checked at COMMIT, and SET CONSTRAINTS.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+};
 
 use catalog::{
     CatalogSnapshot,
@@ -8,10 +11,11 @@ use catalog::{
     foreign_key::Deferral,
     types::Datum,
 };
+use parking_lot::Mutex;
 use pg::{Firing, TriggerModes};
 
 use super::{
-    Integrity, Links,
+    Integrity, Later, Links,
     checks::{Check, Subject},
 };
 use crate::ddl::restore::{self, Move};
@@ -29,6 +33,8 @@ pub struct Deferred {
     firings: Vec<(Firing, Option<u64>)>,
     rounds: u64,
     modes: Modes,
+    /// The id of the table that a COPY fills by several statements, and the checks that wait for its last row.
+    self_references: (u32, Weak<Mutex<Later>>),
 }
 
 /// What SET CONSTRAINTS has said: whether checks are put off.
@@ -82,7 +88,28 @@ impl Deferred {
                 .with_hint("SET CONSTRAINTS ALL IMMEDIATE checks them as they come."));
         }
         self.checks.extend(later);
-        Ok(now)
+        Ok(self.without_self_references(now, catalog))
+    }
+
+    /// As long as `later` lives, it takes the due checks of rows of `table` that reference their own table.
+    pub fn collect_self_references(&mut self, table: u32, later: &Arc<Mutex<Later>>) {
+        self.self_references = (table, Arc::downgrade(later));
+    }
+
+    /// The checks that [`Self::collect_self_references`] does not take, or has no room for.
+    fn without_self_references(&self, checks: Vec<Check>, catalog: &CatalogSnapshot) -> Vec<Check> {
+        let (table, later) = &self.self_references;
+        let Some(later) = later.upgrade().filter(|later| later.lock().checks.len() < MAX_CHECKS) else { return checks };
+        let is_self_reference = |check: &Check| {
+            let is_within = |id: u32| catalog.upwards(check.child).any(|above| above.id == id);
+            let mut keys = catalog.by_id(check.child).into_iter().flat_map(|child| &child.foreign_keys);
+            matches!(check.subject, Subject::Row { .. })
+                && is_within(*table)
+                && keys.any(|key| key.id == check.key && is_within(key.parent))
+        };
+        let (own, others): (Vec<Check>, Vec<Check>) = checks.into_iter().partition(is_self_reference);
+        later.lock().checks.extend(own);
+        others
     }
 
     /// Nothing waits.

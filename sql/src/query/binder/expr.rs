@@ -68,6 +68,12 @@ impl Binder<'_> {
         level.done.iter().find(|(known, _)| known.ty == expr.ty && known.same(expr)).map(|(_, held)| held.clone())
     }
 
+    /// Two copies of the expression may have different values.
+    pub(super) fn is_volatile(&self, expr: &Expr) -> bool {
+        self.context.statement.recall_functions();
+        pg::is_volatile(expr)
+    }
+
     fn scalars(&mut self, exprs: &[Expr]) -> SqlResult<Vec<Held>> {
         exprs.iter().map(|expr| self.scalar(expr)).collect()
     }
@@ -111,9 +117,14 @@ impl Binder<'_> {
                 }))
             }
             ExprKind::SubLink(subquery) => Some(self.subquery(subquery, expr.ty)?),
-            ExprKind::Case(case) => Some(self.case(case, expr.ty)?),
+            // Each WHEN gets a copy of the operand.
+            ExprKind::Case(case) if !case.arg.as_deref().is_some_and(|operand| self.is_volatile(operand)) => {
+                Some(self.case(case, expr.ty)?)
+            }
             // DataFusion writes each part but the last twice, so nested ones would double with each level.
-            ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
+            ExprKind::Coalesce(parts)
+                if !parts.iter().rev().skip(1).any(|part| has_coalesce(part) || self.is_volatile(part)) =>
+            {
                 let (parts, form) = unified(self.scalars(parts)?, expr.ty)?;
                 Some(Held { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
             }

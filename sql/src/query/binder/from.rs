@@ -9,9 +9,9 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use datafusion::{
-    common::TableReference,
+    common::{TableReference, tree_node::TreeNode},
     datasource::{MemTable, TableProvider, provider_as_source},
-    logical_expr::{Expr as Df, JoinType, LogicalPlanBuilder, lit},
+    logical_expr::{Expr as Df, JoinType, LogicalPlan, LogicalPlanBuilder, lit, utils::split_conjunction_owned},
 };
 use pg::{
     Value,
@@ -265,6 +265,18 @@ impl Binder<'_> {
 /// No condition from above is tested inside of `plan`: DataFusion moves none below a limit. No table reaches this limit.
 pub(super) fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
     plan.limit(0, Some(1 << 60)).map_err(planned)
+}
+
+/// The rows that meet a condition. Its volatile parts stay above groups: DataFusion would test them for each row of a group.
+pub(super) fn filtered(plan: LogicalPlanBuilder, condition: Df) -> SqlResult<LogicalPlanBuilder> {
+    let is_grouping = |node: &LogicalPlan| matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_));
+    if !condition.is_volatile() || !plan.plan().exists(|node| Ok(is_grouping(node))).map_err(planned)? {
+        return plan.filter(condition).map_err(planned);
+    }
+    let (volatile, stable): (Vec<Df>, Vec<Df>) =
+        split_conjunction_owned(condition).into_iter().partition(Df::is_volatile);
+    let plan = plan.filter(stable.into_iter().fold(lit(true), Df::and)).map_err(planned)?;
+    barrier(plan)?.filter(volatile.into_iter().fold(lit(true), Df::and)).map_err(planned)
 }
 
 /// The columns of a table among all those of one that has its rows.

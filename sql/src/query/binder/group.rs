@@ -64,6 +64,9 @@ impl Binder<'_> {
         for expr in found {
             let is_done = |(known, _): &(Expr, Held)| known.ty == expr.ty && known.same(expr);
             if done.iter().any(is_done) {
+                if self.is_volatile(expr) {
+                    return Err(super::refused("a repeated aggregate of a volatile function"));
+                }
                 continue;
             }
             let held = match &expr.kind {

@@ -357,7 +357,7 @@ impl<'a> Binder<'a> {
         };
         if let Some(filter) = &query.filter {
             let filter = self.condition(filter)?;
-            plan = plan.filter(filter).map_err(planned)?;
+            plan = from::filtered(plan, filter)?;
         }
         if !Self::has_operators(query) {
             return self.by_rows(query, plan);
@@ -369,7 +369,7 @@ impl<'a> Binder<'a> {
             };
             if let Some(having) = &query.having {
                 let having = self.condition(having)?;
-                plan = plan.filter(having).map_err(planned)?;
+                plan = from::filtered(plan, having)?;
             }
         }
         if !query.windows.is_empty() {

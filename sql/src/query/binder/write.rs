@@ -37,7 +37,7 @@ pub fn write(context: &Surroundings<'_>, tree: &Query, table: &Table, new: New<'
         let mut plan = binder.from(tree)?;
         if let Some(filter) = &tree.filter {
             let filter = binder.condition(filter)?;
-            plan = plan.filter(filter).map_err(planned)?;
+            plan = super::from::filtered(plan, filter)?;
         }
         let mut targets: Vec<_> = tree.targets.iter().map(|target| &target.expr).collect();
         let mut held = Vec::new();

@@ -1,0 +1,43 @@
+//! The times of a session that advance within a transaction (PostgreSQL manual, 9.9.5).
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use catalog::types::values::to_epoch;
+
+/// The gateway's wall clock, and the start of the session's statement.
+pub(super) struct StatementClock {
+    wall: Arc<dyn kv::Clock>,
+    statement_start: AtomicI64,
+}
+
+impl StatementClock {
+    pub(super) fn new(wall: Arc<dyn kv::Clock>) -> Self {
+        StatementClock { wall, statement_start: AtomicI64::new(i64::MIN) }
+    }
+}
+
+impl fmt::Debug for StatementClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StatementClock")
+    }
+}
+
+impl pg::facts::SessionClock for StatementClock {
+    fn now(&self) -> i64 {
+        to_epoch(self.wall.wall_us() as i64)
+    }
+
+    fn statement_start(&self) -> i64 {
+        self.statement_start.load(Ordering::Relaxed)
+    }
+
+    fn start_statement(&self) {
+        self.statement_start.store(self.now(), Ordering::Relaxed);
+    }
+}

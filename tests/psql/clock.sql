@@ -1,0 +1,47 @@
+-- now() stands still in a transaction, statement_timestamp() in a statement, and clock_timestamp() never.
+SELECT statement_timestamp() = now() AS first_statement;
+CREATE TABLE stamped (id int PRIMARY KEY, s timestamptz DEFAULT statement_timestamp(),
+  c timestamptz DEFAULT clock_timestamp() CHECK (c <= clock_timestamp()));
+PREPARE stamp (int) AS INSERT INTO stamped (id) VALUES ($1);
+BEGIN;
+SELECT pg_sleep(0.01);
+SELECT statement_timestamp() > now() AS s, clock_timestamp() >= statement_timestamp() AS c, timeofday()::timestamptz > now() AS t;
+EXECUTE stamp (1);
+SELECT pg_sleep(0.01);
+EXECUTE stamp (2);
+SELECT pg_sleep(0.01);
+COPY stamped (id) FROM STDIN;
+3
+\.
+SELECT pg_sleep(0.01);
+SET LOCAL flaredb.compute_by = 'columns';
+INSERT INTO stamped SELECT id + 3 FROM stamped WHERE c < clock_timestamp();
+SELECT count(*), count(DISTINCT s), bool_and(s > now() AND c >= s) FROM stamped;
+COMMIT;
+CREATE FUNCTION elapsed(OUT clock bool, OUT statement bool) LANGUAGE plpgsql AS $$
+DECLARE c timestamptz := clock_timestamp(); s timestamptz := statement_timestamp();
+BEGIN
+  PERFORM pg_sleep(0.02) FROM stamped WHERE id = 1;
+  clock := clock_timestamp() - c > '10 ms';
+  statement := statement_timestamp() > s;
+END $$;
+DISCARD ALL;
+SELECT * FROM elapsed();
+
+-- COPY knows the time of its transaction.
+CREATE DOMAIN past AS timestamptz CHECK (VALUE <= now());
+CREATE TABLE event (at past, earlier past[]);
+COPY event FROM STDIN;
+2020-01-01	{2019-01-01}
+\.
+\set VERBOSITY sqlstate
+COPY event (at) FROM STDIN;
+2999-01-01
+\.
+SELECT count(*) FROM event;
+BEGIN;
+COPY stamped (id, s) FROM STDIN;
+9	now
+\.
+SELECT s = now() AS is_now FROM stamped WHERE id = 9;
+COMMIT;
