@@ -9,6 +9,8 @@ from psycopg import pq
 
 # How long a step may run before the server is asked whether it waits for a lock, and between two such questions.
 POLL_SECONDS = 0.03
+# The same for a step that is not expected to wait. The questions would slow it down.
+PATIENT_SECONDS = 0.5
 # A lock that was given up takes a moment to pass on, so a wait counts when it is seen this often in a row.
 CONFIRMATIONS = 2
 # A session that stays blocked when its next step is due: longer than PostgreSQL's deadlock_timeout.
@@ -134,7 +136,7 @@ class Runner:
 
     def __init__(self, spec, port, blocked):
         self.spec, self.port, self.blocked, self.monitor = spec, port, blocked, Connection(port, "postgres")
-        self.sessions, self.failed_setup = {}, None
+        self.sessions, self.failed_setup, self.likely_to_wait = {}, None, set()
 
     def open(self):
         self.monitor.rows("CREATE DATABASE isolation_regression")
@@ -153,13 +155,15 @@ class Runner:
         self.drop_database()
         self.monitor.close()
 
-    def run(self, permutation):
-        """The outcomes of setup, steps and teardown, as far as the run has come."""
+    def run(self, permutation, expected=None):
+        """The outcomes of setup, steps and teardown, as far as the run has come. `expected` are those of another server."""
         if self.failed_setup:
             return self.failed_setup
         if not self.sessions:
             self.open()
         outcomes = []
+        waiting = self.spec.steps if expected is None else {outcome.step for outcome in expected if outcome.waits}
+        self.likely_to_wait = {step for step, has_marker in permutation if has_marker or step in waiting}
         if not self.run_blocks("setup", outcomes):
             self.failed_setup = outcomes
         elif not (self.run_steps(permutation, outcomes) and self.run_blocks("teardown", outcomes)):
@@ -194,12 +198,13 @@ class Runner:
         while confirmations < CONFIRMATIONS and (busy := [session for session in self.sessions.values() if session.running]):
             if time.monotonic() > end:
                 return False
-            if select.select([session.link.socket for session in busy], [], [], pause)[0]:
-                confirmations = 0
+            is_likely = confirmations or all(session.running.waits or session.running.step in self.likely_to_wait for session in busy)
+            if select.select([session.link.socket for session in busy], [], [], pause if is_likely else max(pause, PATIENT_SECONDS))[0]:
+                confirmations, pause = 0, POLL_SECONDS
                 for session in busy:
                     session.poll()
             elif self.blocked(self.monitor).issuperset(session.link.backend_pid for session in busy):
-                confirmations += 1
+                confirmations, pause = confirmations + 1, POLL_SECONDS
             else:
                 confirmations, pause = 0, min(2 * pause, 1)
         return True
