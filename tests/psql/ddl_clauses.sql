@@ -90,6 +90,7 @@ set client_min_messages = warning;
 drop schema clauses, hidden cascade;
 
 -- The name of an index has its included columns, and numbers the columns that repeat.
+RESET search_path;
 CREATE TABLE index_names (a int, b int);
 CREATE INDEX ON index_names (abs(a)) INCLUDE (b);
 CREATE INDEX ON index_names (a, a);

@@ -78,7 +78,7 @@ SELECT count(n) FROM sampled;
 SELECT sum(CASE random() < 0.5 WHEN true THEN 1 WHEN false THEN 1 END) FROM sampled;
 SELECT sum(coalesce(nullif(random()::int, 0), 1)) FROM sampled;
 SELECT sum(random()) = sum(random()) AS same FROM sampled;
--- An outer reference makes a volatile subquery run for each row, also in a column that nothing reads.
+-- An outer reference makes a volatile LATERAL subquery run for each row, also in a column that nothing reads.
 SELECT count(DISTINCT u) FROM sampled, LATERAL (SELECT gen_random_uuid() AS u, id) l;
 RESET flaredb.compute_by;
 SELECT count(DISTINCT u) FROM sampled LEFT JOIN LATERAL (VALUES (gen_random_uuid(), id)) l (u) ON true;

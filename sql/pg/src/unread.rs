@@ -12,7 +12,7 @@ use rupg_analyze::{Expr, ExprKind, Query, SetKind, SetOp, SetTree, SubLinkKind};
 use rupg_types::{Value, oid::BOOL};
 
 use crate::{
-    tree::{Volatility, behaviour, gives_others, reads_outer, set_leaves},
+    tree::{Volatility, behaviour, gives_others, set_leaves},
     walk::{clauses, visit_mut},
 };
 
@@ -85,8 +85,9 @@ fn of_one(query: &mut Query, readers: &BTreeMap<String, usize>) {
             continue;
         }
         // An unread column may hold the only outer reference, which makes volatile columns run again for each outer row.
-        if relation.subquery.as_deref().is_some_and(|inner| reads_outer(inner) && gives_others(inner))
-            || (relation.lateral && relation.values.iter().flatten().flatten().any(is_volatile))
+        if relation.lateral
+            && (relation.subquery.as_deref().is_some_and(gives_others)
+                || relation.values.iter().flatten().flatten().any(is_volatile))
         {
             continue;
         }
