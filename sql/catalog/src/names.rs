@@ -89,7 +89,8 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut wanted = Wanted { dynamic: false, ..Wanted::new(sql, snapshot) };
     wanted.follow();
     let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
-    wanted.tables.into_keys().map(|id| (id, mode)).collect()
+    let views = wanted.objects.values().filter(|object| object.kind == ObjectKind::View);
+    views.map(|view| (view.id, Mode::AccessShare)).chain(wanted.tables.keys().map(|id| (*id, mode))).collect()
 }
 
 /// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.

@@ -155,6 +155,18 @@ impl Parsed {
         }
     }
 
+    /// The relation that CREATE OR REPLACE VIEW or an ALTER names.
+    pub fn altered_relation(&self) -> Option<(Option<String>, String)> {
+        let relation = match &self.node {
+            Node::ViewStmt(create) if create.replace => &create.view,
+            Node::AlterTableStmt(alter) => &alter.relation,
+            Node::RenameStmt(rename) => &rename.relation,
+            Node::AlterObjectSchemaStmt(alter) => &alter.relation,
+            _ => return None,
+        };
+        relation.as_deref().map(table_name)
+    }
+
     /// The name of the type whose attributes or label ALTER TYPE changes; with the old and the new label of RENAME VALUE.
     pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
         match &self.node {

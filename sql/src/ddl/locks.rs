@@ -65,8 +65,12 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     if let Some(alter) = super::stored_type::AlterStoredType::of(sql) {
         return alter.locks(catalog);
     }
-    let name = pg::parse(sql).ok().and_then(|mut all| all.pop()?.triggered_table());
-    let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
+    if let Some(view) = parsed.altered_relation().and_then(|(schema, name)| catalog.view(schema.as_deref(), &name)) {
+        let is_owner = Securable::object(view).is_some_and(|found| catalog.check_owner(&found).is_ok());
+        return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
+    }
+    let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
     // The statement itself refuses a user without the privilege.
     let is_allowed = |table: &&Table| {
         let object = Securable::table(table);
@@ -167,6 +171,7 @@ impl<'a> Locks<'a> {
                     keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
                 }
                 Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
+                Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
                 Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
                     object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
                 }

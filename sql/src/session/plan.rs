@@ -314,7 +314,10 @@ pub(super) fn table_locks(plan: &RowPlan, linked: Linked) -> Vec<(u32, Mode)> {
             }
         }
     }
-    let mut tables = Vec::from_iter(plan.tables.iter().filter_map(|(oid, table)| Some((table.id, *modes.get(oid)?))));
+    let objects = plan.parts.iter().flat_map(|part| part.statement.named_objects()).filter_map(pg::oids::object_of);
+    let views = objects.filter(|id| plan.catalog.object(*id).is_some_and(|object| object.kind == pg::ObjectKind::View));
+    let mut tables = Vec::from_iter(views.map(|id| (id, Mode::AccessShare)));
+    tables.extend(plan.tables.iter().filter_map(|(oid, table)| Some((table.id, *modes.get(oid)?))));
     for change in plan.changes() {
         tables.push((change.table.id, Mode::RowExclusive));
         for (_, table) in &change.members {

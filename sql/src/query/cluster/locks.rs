@@ -1,7 +1,7 @@
 //! Row locks as rows: ours, and in PostgreSQL's words.
 
 use catalog::{
-    Table,
+    CatalogSnapshot, Table,
     system::{
         oids,
         table::{SystemTable, int2, int4, oid, text, truth},
@@ -79,13 +79,14 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
 }
 
 /// Rows of `pg_locks` for what a session has of a table, or waits for.
-pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse) {
+pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot) {
+    let relation = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
     for mode in Modes::from_bits(used.modes as u8).iter() {
         rows.push(&[
             ("locktype", text("relation")),
             ("database", oid(oids::DATABASE)),
-            ("relation", oid(oids::of(used.table))),
+            ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
             ("pid", int4(used.pid as i32)),
             ("mode", text(mode.pg_name())),

@@ -77,7 +77,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 View::Locks => locks.iter().for_each(|(s, lock)| locks::lock(&mut rows, *s, lock, tables, &owners)),
                 View::PgLocks => {
                     locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
-                    uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used));
+                    uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog));
                 }
                 View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
                 _ => sessions::activity(&mut rows, catalog, &sessions, &locks),
