@@ -45,3 +45,24 @@ COPY stamped (id, s) FROM STDIN;
 \.
 SELECT s = now() AS is_now FROM stamped WHERE id = 9;
 COMMIT;
+
+-- A function that changes the time zone or a style computes by the new one at once.
+CREATE FUNCTION hour_in(zone text) RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM set_config('TimeZone', zone, true);
+  RETURN extract(hour FROM to_timestamp(0));
+END $$;
+SELECT hour_in(zone) FROM unnest('{Asia/Tokyo,UTC,America/Chicago}'::text[]) zone;
+CREATE FUNCTION styled(d date, i interval) RETURNS text LANGUAGE sql AS $$
+  SET LOCAL DateStyle = German; SET LOCAL IntervalStyle = iso_8601; SELECT d || ' ' || i $$;
+SELECT styled('2024-01-02', '1 day');
+CREATE FUNCTION hour_after_error() RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+  SET LOCAL TimeZone = 'Europe/Berlin';
+  BEGIN
+    RAISE '%', hour_in('Asia/Tokyo');
+  EXCEPTION WHEN raise_exception THEN
+    RETURN extract(hour FROM to_timestamp(0));
+  END;
+END $$;
+SELECT hour_after_error();

@@ -78,6 +78,9 @@ SELECT count(n) FROM sampled;
 SELECT sum(CASE random() < 0.5 WHEN true THEN 1 WHEN false THEN 1 END) FROM sampled;
 SELECT sum(coalesce(nullif(random()::int, 0), 1)) FROM sampled;
 SELECT sum(random()) = sum(random()) AS same FROM sampled;
+SELECT avg(nullif(random()::int, 0)) = 1, avg(1) FILTER (WHERE random() < 0.5) = 1 FROM sampled;
+SELECT DISTINCT n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s JOIN (VALUES (1)) v ON random() < 0.8;
+SELECT count(*) BETWEEN 40 AND 160 FROM sampled WHERE random()::int IN (SELECT 1 FROM sampled);
 -- An outer reference makes a volatile LATERAL subquery run for each row, also in a column that nothing reads.
 SELECT count(DISTINCT u) FROM sampled, LATERAL (SELECT gen_random_uuid() AS u, id) l;
 RESET flaredb.compute_by;

@@ -107,7 +107,13 @@ fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -
     let scope = here.call_scope().of_function(is_procedure || known.is_none_or(|known| known.volatile == b'v'));
     let result = here.in_scope(scope, || here.within(function, body));
     atomic.set(outer);
-    result
+    // Outside of a session's statement the analyser knows no tables.
+    result.map_err(|error| match error.state().as_str() == "42P01" && here.host().authority().is_none() {
+        true => crate::parsed::not_yet(
+            "a function that uses a table or a sequence in a constraint, an index or ALTER TABLE",
+        ),
+        false => error,
+    })
 }
 
 /// A session of a run over these rows.

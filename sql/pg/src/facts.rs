@@ -83,6 +83,17 @@ impl Default for Facts {
     }
 }
 
+/// The settings of dates and times, which a function may change while its statement runs.
+#[derive(Clone, Debug)]
+pub struct DateSettings {
+    /// `TimeZone`.
+    pub zone: Zone,
+    /// `DateStyle`.
+    pub date_format: DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+}
+
 /// The user of a statement.
 #[derive(Clone, Debug)]
 pub struct User {

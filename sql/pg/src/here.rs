@@ -270,12 +270,15 @@ impl Here<'_> {
 
 impl rupg_func::Session for Here<'_> {
     fn date_format(&self) -> DateFormat {
-        self.facts.date_format
+        self.host.date_settings().map_or(self.facts.date_format, |now| now.date_format)
     }
     fn interval_style(&self) -> IntervalStyle {
-        self.facts.interval_style
+        self.host.date_settings().map_or(self.facts.interval_style, |now| now.interval_style)
     }
     fn zone(&self) -> Result<Rc<dyn TimeZone>> {
+        if let Some(now) = self.host.date_settings() {
+            return Ok(Rc::new(now.zone.rules()));
+        }
         Ok(Rc::clone(self.zone.get_or_init(|| Rc::new(self.facts.zone.rules()))))
     }
     fn extra_float_digits(&self) -> i32 {

@@ -9,6 +9,7 @@ use crate::{
     Facts, Names,
     authority::Authority,
     call_scope::CallScope,
+    facts::DateSettings,
     refcursors::SharedCursors,
     statement::{Rows, Statement},
 };
@@ -40,6 +41,10 @@ pub struct Done {
 pub trait Host: Send + Sync {
     /// The session's user and search path as they are now. `None`: there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
+    /// The session's settings as they are now. `None`: those of the run's [`Facts`] hold.
+    fn date_settings(&self) -> Option<DateSettings> {
+        None
+    }
     /// A function begins that has settings (`name=value`) or is SECURITY DEFINER. `definer` is then the function's oid.
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// The function of the last [`Host::enter_function`] has ended.

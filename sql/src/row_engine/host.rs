@@ -15,7 +15,7 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
-use pg::{CallScope, authority::Authority, refcursors::SharedCursors};
+use pg::{CallScope, authority::Authority, facts::DateSettings, refcursors::SharedCursors};
 use tokio::sync::{mpsc, oneshot};
 
 use super::guards::FunctionAccess;
@@ -27,6 +27,8 @@ pub struct SessionHost {
     pub written: Vec<u32>,
     /// The catalog as of the session's last answer.
     pub catalog: Mutex<Arc<CatalogSnapshot>>,
+    /// The settings as of the session's last answer; `None` before the first.
+    pub date_settings: Mutex<Option<DateSettings>>,
     /// What it draws from.
     pub sequences: Arc<Sequences>,
     /// How often the run has called nextval.
@@ -72,8 +74,8 @@ impl Within {
     }
 }
 
-/// For an answer. The catalog comes with it as the session sees it now: the request may have changed the schema or the user.
-pub type Reply<T> = oneshot::Sender<(pg::Result<T>, Arc<CatalogSnapshot>)>;
+/// For an answer. The catalog and the settings come with it as the session sees them now: the request may have changed them.
+pub type Reply<T> = oneshot::Sender<(pg::Result<T>, Arc<CatalogSnapshot>, DateSettings)>;
 
 /// What a function wants of its session.
 pub enum Ask {
@@ -168,8 +170,9 @@ impl SessionHost {
         let given_up = || pg::Error::new(pg::SqlState::QUERY_CANCELED, "canceling statement due to user request");
         let (reply, answer) = oneshot::channel();
         self.ask.send(ask(reply)).map_err(|_| given_up())?;
-        let (result, catalog) = answer.blocking_recv().map_err(|_| given_up())?;
+        let (result, catalog, date_settings) = answer.blocking_recv().map_err(|_| given_up())?;
         *self.catalog.lock() = catalog;
+        *self.date_settings.lock() = Some(date_settings);
         result
     }
     /// Most values of a sequence are reserved already, and need no change of thread.
@@ -190,6 +193,9 @@ impl SessionHost {
 impl pg::Host for SessionHost {
     fn authority(&self) -> Option<Arc<dyn Authority>> {
         Some(Arc::<CatalogSnapshot>::clone(&self.catalog.lock()))
+    }
+    fn date_settings(&self) -> Option<DateSettings> {
+        self.date_settings.lock().clone()
     }
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
         let catalog = Arc::clone(&self.catalog.lock());

@@ -203,6 +203,7 @@ impl<'s> Run<'s> {
         let host = SessionHost {
             written: plan.changes().map(|change| change.table.id).collect(),
             catalog: Mutex::new(Arc::clone(&plan.catalog)),
+            date_settings: Mutex::new(None),
             sequences: Arc::clone(work.sequences),
             draws: 0.into(),
             backend: Arc::clone(backend),

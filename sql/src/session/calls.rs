@@ -103,7 +103,10 @@ impl Session {
     /// The function may have been stopped: then nobody takes the reply.
     fn reply<T>(&self, reply: Reply<T>, result: SqlResult<T>) {
         let catalog = self.snapshot();
-        drop(reply.send((result.map_err(|error| outside(catalog.redacted(error))), catalog)));
+        let FormatSettings { date_format, interval_style, .. } = self.settings.format;
+        let dates =
+            pg::facts::DateSettings { zone: self.settings.format.time_zone.clone(), date_format, interval_style };
+        drop(reply.send((result.map_err(|error| outside(catalog.redacted(error))), catalog, dates)));
     }
 
     fn next_block(&mut self) -> String {

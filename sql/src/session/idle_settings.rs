@@ -47,7 +47,7 @@ const WORDS: &str = "\
 /// Any text.
 const TEXTS: &str = "\
     backtrace_functions= dynamic_library_path=$libdir local_preload_libraries= session_preload_libraries= temp_tablespaces= \
-    timezone_abbreviations= wal_consistency_checking=";
+    wal_consistency_checking=";
 
 /// What a setting's value may be.
 enum Form {

@@ -127,6 +127,7 @@ const ROWS: &[Row] = &[
     row("transform_null_equals", "off", Kind::DefaultOnly, false),
     row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
     row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
+    row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
     row("xmlbinary", "base64", Kind::DefaultOnly, false),
     row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
     row("lc_monetary", "C", Kind::DefaultOnly, false),

@@ -97,6 +97,10 @@ impl Binder<'_> {
             None => left.join_on(right, kind, [lit(true)]),
             Some(on) => {
                 let on = self.condition(on)?;
+                if on.is_volatile() && (has_groups(left.plan())? || has_groups(&right)?) {
+                    let right = barrier(right.into())?.build().map_err(planned)?;
+                    return barrier(left)?.join_on(right, kind, [on]).map_err(planned);
+                }
                 left.join_on(right, kind, [on])
             }
         }
@@ -267,10 +271,13 @@ pub(super) fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder>
     plan.limit(0, Some(1 << 60)).map_err(planned)
 }
 
+fn has_groups(plan: &LogicalPlan) -> SqlResult<bool> {
+    plan.exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_)))).map_err(planned)
+}
+
 /// The rows that meet a condition. Its volatile parts stay above groups: DataFusion would test them for each row of a group.
 pub(super) fn filtered(plan: LogicalPlanBuilder, condition: Df) -> SqlResult<LogicalPlanBuilder> {
-    let is_grouping = |node: &LogicalPlan| matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_));
-    if !condition.is_volatile() || !plan.plan().exists(|node| Ok(is_grouping(node))).map_err(planned)? {
+    if !condition.is_volatile() || !has_groups(plan.plan())? {
         return plan.filter(condition).map_err(planned);
     }
     let (volatile, stable): (Vec<Df>, Vec<Df>) =

@@ -42,7 +42,11 @@ enum Made {
 
 impl Binder<'_> {
     /// A plan of the groups; `None` when an aggregate is none of DataFusion's.
-    pub(super) fn group(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<Option<LogicalPlanBuilder>> {
+    pub(super) fn group(
+        &mut self,
+        query: &Query,
+        mut plan: LogicalPlanBuilder,
+    ) -> SqlResult<Option<LogicalPlanBuilder>> {
         let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
         for item in &query.group {
             let expr = &query.targets[item.target].expr;
@@ -71,7 +75,11 @@ impl Binder<'_> {
             }
             let held = match &expr.kind {
                 ExprKind::Agg(aggregate) => {
-                    let Some(made) = self.aggregate(aggregate, expr.ty)? else { return Ok(None) };
+                    let known = self.level().done.len();
+                    plan = self.with_volatile_inputs(plan, aggregate)?;
+                    let made = self.aggregate(aggregate, expr.ty)?;
+                    self.level().done.truncate(known);
+                    let Some(made) = made else { return Ok(None) };
                     self.finished(made, &mut calls)?
                 }
                 // It hangs on a primary key that is among the keys.
@@ -96,6 +104,24 @@ impl Binder<'_> {
         let alone = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(planned)?;
         Ok(Some(if alone { plan.limit(0, Some(1)).map_err(planned)? } else { plan }))
+    }
+
+    /// Adds a column for each volatile input of an aggregate. Several calls may read an input, as `sum` and `count` do for `avg`.
+    fn with_volatile_inputs(
+        &mut self,
+        mut plan: LogicalPlanBuilder,
+        aggregate: &Aggref,
+    ) -> SqlResult<LogicalPlanBuilder> {
+        for input in aggregate.args.iter().chain(aggregate.filter.as_deref()) {
+            if self.is_volatile(input) {
+                let Held { expr, form } = self.scalar(input)?;
+                let name = self.name_for(&expr);
+                let columns = plan.schema().columns().into_iter().map(Df::Column);
+                plan = plan.project(columns.chain([expr.alias(&name)])).map_err(planned)?;
+                self.level().done.push((input.clone(), Held { expr: column(&name), form }));
+            }
+        }
+        Ok(plan)
     }
 
     /// The value of an aggregate over the columns of its calls.

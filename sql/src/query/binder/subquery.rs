@@ -82,6 +82,10 @@ impl Binder<'_> {
     /// The subquery's rows and the test of each, which reads them and the query around.
     fn tested(&mut self, link: &SubLink) -> SqlResult<(Bound, Df)> {
         let Some(test) = &link.test else { return Err(refused("a subquery without a test")) };
+        // The test runs for each row of the subquery, but its left side must be computed once.
+        if self.is_volatile(test) {
+            return Err(refused("a volatile function that is compared with a subquery"));
+        }
         let source = self.query(&link.query)?;
         let mut test = test.clone();
         test.raise(1);
