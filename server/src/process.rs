@@ -51,6 +51,8 @@ const SESSION_GRACE: Duration = Duration::from_secs(5);
 /// Leaderships move within an election timeout or two; a region without another live replica never does.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
+/// How often a start tries to upgrade stored definitions. Then SQL is served without that, and the next start of any node tries again.
+const UPGRADE_ATTEMPTS: u32 = 20;
 /// Between attempts to load the catalog while no PD answers.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
@@ -181,8 +183,9 @@ impl Server {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
-        while let Err(error) = gateway.upgrade_definitions().await {
-            tracing::warn!(%error, "the stored definitions cannot be upgraded yet");
+        for attempts_left in (0..UPGRADE_ATTEMPTS).rev() {
+            let Err(error) = gateway.upgrade_definitions().await else { break };
+            tracing::error!(%error, attempts_left, "the stored definitions cannot be upgraded");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
         if self.settings.security.insecure {

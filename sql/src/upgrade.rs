@@ -14,19 +14,24 @@ const ATTEMPTS: usize = 20;
 
 impl Gateway {
     /// Upgrades all databases. Several gateways may do so at once.
+    ///
+    /// A definition that cannot be bound is logged and skipped. The error of one database is returned after the others have been upgraded.
     pub async fn upgrade_definitions(&self) -> SqlResult<()> {
         let known = self.known_catalog();
         let databases = Vec::from_iter(known.databases().map(|database| database.id).filter(|_| known.has_unbound()));
+        let mut result = Ok(());
         for database in databases {
             for attempt in 1..=ATTEMPTS {
                 match self.upgrade_database(database).await {
                     Err(error) if error.sqlstate == SqlState::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {}
-                    Err(error) => return Err(error),
-                    Ok(()) => break,
+                    outcome => {
+                        result = result.and(outcome);
+                        break;
+                    }
                 }
             }
         }
-        Ok(())
+        result
     }
 
     async fn upgrade_database(&self, database: u32) -> SqlResult<()> {

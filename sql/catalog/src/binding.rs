@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pg::{
     Facts, Names, ObjectKind,
-    binding::{BoundObject, TextKind},
+    binding::{BoundObject, RenameMode, TextKind},
 };
 
 use crate::{
@@ -66,10 +66,20 @@ impl ObjectDescriptor {
     }
 
     /// Binds the object's statements and a further one. `old` resolves them, and `new` has the names to write.
-    pub fn bind(&self, further: Option<(&str, &Facts)>, [old, new]: [&Names; 2]) -> SqlResult<BoundObject> {
+    pub fn bind(&self, further: Option<(&str, &Facts)>, names: [&Names; 2]) -> SqlResult<BoundObject> {
+        self.bind_with(RenameMode::References, further, names)
+    }
+
+    /// [`Self::bind`] with a choice of how queries take new names.
+    pub fn bind_with(
+        &self,
+        mode: RenameMode,
+        further: Option<(&str, &Facts)>,
+        [old, new]: [&Names; 2],
+    ) -> SqlResult<BoundObject> {
         let facts = Facts { schemas: self.statement_path().to_vec(), ..Facts::default() };
         let statements = self.statements.iter().map(|text| (text.as_str(), &facts)).chain(further);
-        Ok(old.bind_object(self.id, &Vec::from_iter(statements), new)?)
+        Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
 
     /// The same version with bound statements.
@@ -122,25 +132,31 @@ impl CatalogSnapshot {
         let (mut changes, mut catalog) = (Changes::default(), self.clone());
         let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
         let objects = Vec::from_iter(self.objects().filter(|object| !object.is_bound && object.is_bindable()));
-        if !self.has_unbound() {
+        if tables.is_empty() && objects.is_empty() {
             return changes;
         }
         crate::learned::learn(self);
         tables.iter().for_each(|table| catalog.put(Arc::new(table.without_expressions())));
-        for table in tables {
-            changes.expected.insert(table.id, table.version);
-            changes.put.push(Arc::new(catalog.upgraded_table(table, now)));
+        for old in tables {
+            let own = Changes { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..Changes::default() };
+            match own.check(self) {
+                Ok(()) => {
+                    changes.expected.insert(old.id, old.version);
+                    changes.put.extend(own.put);
+                }
+                Err(error) => tracing::error!(table = old.name, %error, "a stored table cannot be bound"),
+            }
         }
         changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
-        for object in objects {
-            match catalog.upgraded_object(object, now) {
-                Ok(new) => {
-                    changes.expected.insert(object.id, object.version);
-                    changes.namesakes.extend(catalog.namesakes(object).chain([object.id]));
-                    changes.put_objects.push(Arc::clone(&new));
-                    catalog.put_object(new);
+        for old in objects {
+            match catalog.upgraded_object(old, now) {
+                Ok(own) => {
+                    catalog = own.applied_to(&catalog);
+                    changes.expected.insert(old.id, old.version);
+                    changes.namesakes.extend(own.namesakes);
+                    changes.put_objects.extend(own.put_objects);
                 }
-                Err(error) => tracing::error!(name = object.name, %error, "a stored object cannot be bound"),
+                Err(error) => tracing::error!(name = old.name, %error, "a stored object cannot be bound"),
             }
         }
         changes
@@ -163,13 +179,16 @@ impl CatalogSnapshot {
         table
     }
 
-    fn upgraded_object(&self, old: &ObjectDescriptor, now: &Facts) -> SqlResult<crate::Object> {
+    /// The change that binds one object. It is checked alone, so that it cannot fail the commit of the others.
+    fn upgraded_object(&self, old: &ObjectDescriptor, now: &Facts) -> SqlResult<Changes> {
         let (names, facts) = (names::about(old.id, self)?, Facts { schemas: old.path.clone(), ..now.clone() });
         let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &facts)));
-        let bound = names.bind_object(old.id, &statements, &names)?;
-        let (new, mut catalog) =
-            (Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) }), self.clone());
-        catalog.put_object(Arc::clone(&new));
-        catalog.check_bound(old.id, &bound).map(|()| new)
+        let bound = names.bind_object(old.id, &statements, &names, RenameMode::References)?;
+        let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) });
+        let namesakes = self.namesakes(&new).chain([old.id]).collect();
+        let changes = Changes { put_objects: vec![new], namesakes, ..Changes::default() };
+        changes.check(self)?;
+        changes.applied_to(self).check_bound(old.id, &bound)?;
+        Ok(changes)
     }
 }

@@ -7,12 +7,8 @@ use std::{collections::BTreeSet, iter};
 use pg::{Names, ObjectKind, aliases};
 
 use crate::{
-    CatalogSnapshot, Sequence, TableDescriptor,
-    descriptor::PUBLIC_SCHEMA,
-    directory::{is_word_letter, words},
-    error::SqlResult,
-    object::Object,
-    system::oids,
+    CatalogSnapshot, Sequence, TableDescriptor, descriptor::PUBLIC_SCHEMA, directory::words, error::SqlResult,
+    object::Object, system::oids,
 };
 
 /// What some bound expressions name, beside types.
@@ -59,6 +55,20 @@ impl Callable {
             callable.relations.push((oids::of(table.id), table.schema.clone(), table.name.clone()));
         }
         callable
+    }
+
+    /// The same with the sequences that an expression may look up now, as `nextval('s'::text)` does.
+    pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
+        let words = words(text);
+        let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.named.contains(id));
+        let late = late.filter_map(|id| catalog.sequence(id)).filter(|own| words.contains(&own.name));
+        let is_reachable = |own: &&Sequence| {
+            words.contains(&own.schema)
+                || catalog.resolve_sequence(None, &own.name).is_ok_and(|found| found.id == own.id)
+        };
+        let late = Vec::from_iter(late.filter(is_reachable).cloned());
+        self.sequences.extend(late);
+        self
     }
 
     /// The ids of the functions, operators and relations that the expressions name themselves.
@@ -151,9 +161,9 @@ struct Finding<'a> {
 
 impl Finding<'_> {
     fn text(&mut self, text: &str) {
-        let catalog = self.catalog;
-        let candidates = catalog.candidates_in(&words(text)).into_iter().filter_map(|id| catalog.object(id));
-        candidates.filter(|object| may_call(text, object)).for_each(|object| self.object(object));
+        let (catalog, words) = (self.catalog, words(text));
+        let candidates = catalog.candidates_in(&words).into_iter().filter_map(|id| catalog.object(id));
+        candidates.filter(|object| may_call(text, &words, object)).for_each(|object| self.object(object));
     }
 
     fn object(&mut self, object: &Object) {
@@ -173,22 +183,10 @@ pub(super) fn is_called(object: &Object) -> bool {
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 
-/// The text has the name of this function or operator.
-pub(super) fn may_call(text: &str, object: &Object) -> bool {
-    match object.kind {
-        ObjectKind::Operator => iter::once(&object.name).chain(&object.others).any(|name| text.contains(name)),
-        ObjectKind::Function => has_word(text, &object.name) || has_word(&text.to_lowercase(), &object.name),
-        _ => false,
-    }
-}
-
-/// The text has the name, and not as a part of a longer one.
-fn has_word(text: &str, name: &str) -> bool {
-    text.match_indices(name).any(|(at, _)| {
-        !text[..at].ends_with(is_word_letter)
-            && !text[at + name.len()..].starts_with(is_word_letter)
-            && !name.is_empty()
-    })
+/// A text with these [`words`] has the name of this function or operator.
+pub(super) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
+    let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
+    is_called(object) && iter::once(&object.name).chain(&object.others).any(is_named)
 }
 
 #[cfg(test)]

@@ -3,12 +3,10 @@
 //! A name is filed under the hash of its first word. So the words of a text lead to every name that the text can hold, quoted or not.
 //! The directory gives candidates, and the caller compares the names.
 
-use std::{
-    collections::BTreeSet,
-    hash::{DefaultHasher, Hasher},
-};
+use std::hash::{DefaultHasher, Hasher};
 
 use pg::ObjectKind;
+pub use pg::lexemes::{is_word_letter, words};
 
 use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 
@@ -21,21 +19,6 @@ pub(super) enum Heading {
     MadeOf(u32),
     /// The id of an index or a constraint.
     Member(u32),
-}
-
-/// The letter may stand in a name without quotes.
-pub fn is_word_letter(letter: char) -> bool {
-    letter.is_alphanumeric() || matches!(letter, '_' | '$')
-}
-
-/// The words of a text, as they are and in lower case.
-pub fn words(text: &str) -> BTreeSet<String> {
-    let words = text.split(|letter| !is_word_letter(letter));
-    // A dollar quote touches the first and the last word of its body, as in `$$INSERT INTO t TABLE u$$`.
-    let pieces =
-        words.clone().filter(|word| word.contains('$')).flat_map(|word| word.split('$').chain(word.split("$$")));
-    let words = words.chain(pieces).filter(|word| !word.is_empty());
-    words.flat_map(|word| [word.to_owned(), word.to_lowercase()]).collect()
 }
 
 impl Heading {

@@ -10,6 +10,7 @@ use std::{
 use pg::{
     Names, NewColumn, ObjectKind, Unique,
     definitions::{is_comment, without_body},
+    lexemes::computes_sequence,
     oids::object_of,
 };
 
@@ -41,16 +42,6 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
         "regnamespace" => Some(ObjectKind::Schema),
         _ => None,
     }
-}
-
-/// `nextval` or its kin gets its sequence from something else than one string.
-fn computes_sequence(text: &str) -> bool {
-    let text = text.to_ascii_lowercase();
-    let arguments = ["nextval", "currval", "setval"].iter().flat_map(|name| text.split(name).skip(1));
-    arguments.filter_map(|rest| rest.trim_start().strip_prefix('(')).any(|argument| {
-        let behind = argument.trim_start().strip_prefix('\'').and_then(|rest| rest.split_once('\''));
-        behind.is_none_or(|(_, behind)| !behind.trim_start().starts_with([')', ',', ':', '/']))
-    })
 }
 
 /// What is wanted of a catalog.
@@ -226,7 +217,7 @@ fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
         ObjectKind::Note | ObjectKind::Extension | ObjectKind::Query | ObjectKind::Condition | ObjectKind::Database => {
             false
         }
-        ObjectKind::Operator => names.any(|name| text.contains(name)),
+        ObjectKind::Operator => names.any(|name| text.contains(name) || words.contains(name)),
         _ => names.any(|name| has_name(text, words, name)),
     }
 }
@@ -482,7 +473,7 @@ impl<'a> Wanted<'a> {
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
         self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
-        Ok(making.names)
+        Ok(making.names.finish()?)
     }
 }
 

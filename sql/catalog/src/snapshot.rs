@@ -397,7 +397,7 @@ impl CatalogSnapshot {
             let called = table.family.callable.objects();
             let mut bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
             called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
-                || bodies.any(|text| may_call(text, changed))
+                || bodies.any(|text| may_call(text, &crate::directory::words(text), changed))
         };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));

@@ -19,7 +19,9 @@ use crate::{
     oids::VIEWS,
     once, own,
     parsed::{Parsed, not_yet},
-    postponed, privileges, row_security,
+    postponed,
+    privileges::{self, Authorship},
+    row_security,
     statement::Statement,
     system, tree, unread,
     walk::{each_node, each_query, try_visit_mut, visit},
@@ -167,7 +169,7 @@ impl Statement {
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
-            let analysed = Self::analysed(parsed, &names, facts, declared, |here| {
+            let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |here| {
                 wait_policy::restore(rupg_analyze::analyze(&node, here, &parameters)?, &node, names.catalog())
             });
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
@@ -197,13 +199,16 @@ impl Statement {
             return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         let (node, names) = said(parsed, names)?;
-        let rules = BoundRules::new(parsed.text(), &names, facts)?;
+        let rules = BoundRules::new(parsed.source().0, &names, facts)?;
         let products = rules.rewrite(&node).map_err(fifteen::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
             let query = rules.analyse(|here| rupg_analyze::analyze_product(product, here, &parameters));
-            let analysed = Self::analysed(parsed, &names, facts, declared, |_| {
-                wait_policy::restore(query?, &product.stmt, names.catalog())
+            let mut query = query.map_err(fifteen::worded)?;
+            let authorship = rules.assign_privileges(&node, product, &mut query)?;
+            crate::compat::rule_rows::compute_where_read(&mut query);
+            let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
+                wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
             match &analysed.query.write {
                 Some(_) => Ok((analysed, product.sets_tag)),
@@ -223,6 +228,7 @@ impl Statement {
         names: &Arc<Names>,
         facts: &Facts,
         declared: &[u32],
+        authorship: &Authorship,
         analyse: impl FnOnce(&Here<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let here = Here::naming(facts, names);
@@ -238,7 +244,7 @@ impl Statement {
         if let Some(error) = fifteen::later_cast(&query).or_else(|| typed_too_late(&query)) {
             return Err(error);
         }
-        Self::settled_on(query, names, &here, Some(declared))
+        Self::settled_on(query, names, &here, Some(declared), authorship)
     }
 
     /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
@@ -247,12 +253,13 @@ impl Statement {
         names: &Arc<Names>,
         here: &Here<'_>,
         declared: Option<&[u32]>,
+        authorship: &Authorship,
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
         let mut refusal = None;
         if let Some(authority) = here.authority() {
-            privileges::check_schemas(&query, &*authority)?;
-            row_security::apply(&mut query, here, names, &*authority)?;
+            privileges::check_schemas(&query, authorship, &*authority)?;
+            row_security::apply(&mut query, here, names, &*authority, authorship.rule_relations())?;
             refusal = privileges::check(&query, names, &*authority).err();
         }
         query.perms.clear();

@@ -35,7 +35,7 @@ pub struct RelationUse<'a> {
     pub relation: u32,
     /// The relation's name.
     pub name: &'a str,
-    /// The view whose owner needs the privileges. `None`: the current user needs them.
+    /// The view, or the relation of a rule, whose owner needs the privileges. `None`: the current user needs them.
     pub through: Option<u32>,
     /// The privileges: INSERT 1, SELECT 2, UPDATE 4, DELETE 8.
     pub required: u32,

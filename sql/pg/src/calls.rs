@@ -38,6 +38,7 @@ use crate::{
     objects::is_sorted_cast,
     oids::{INLINE_CODE, PG_CATALOG, SQL, object_of},
     parsed::{Kind, Parsed, parse},
+    privileges::Authorship,
     refcursors::SharedCursors,
     statement::{Rows, Statement, Tables},
 };
@@ -201,11 +202,15 @@ impl<'a, 'b> Calls<'a, 'b> {
     }
 
     fn statement(&self, query: &Query) -> Result<Statement> {
+        self.statement_of(query, &Authorship::User)
+    }
+
+    fn statement_of(&self, query: &Query, authorship: &Authorship) -> Result<Statement> {
         if let Some(error) = self.failed.borrow_mut().take() {
             return Err(error);
         }
         let here = self.here.now();
-        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here, None)?;
+        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here, None, authorship)?;
         statement.check_privileges()?;
         Ok(statement)
     }
@@ -391,8 +396,8 @@ fn script(here: &Here<'_>, function: u32) -> Result<rupg_analyze::Script> {
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
-    // The expressions of a table have no caller's path.
-    let has_other_path = here.host().authority().is_some()
+    // The expressions of an index have no caller's path.
+    let has_other_path = (here.facts.user.has_search_path || here.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()
         && !has_other_path
@@ -453,6 +458,9 @@ pub(crate) fn run_sql(
     let known = running.scripts.borrow().get(&key).cloned();
     let script = known.map_or_else(|| script(calls.here.now(), function).map(Rc::new), Ok)?;
     running.scripts.borrow_mut().insert(key, Rc::clone(&script));
+    let is_standard =
+        calls.here.now().shared_names()?.catalog().function(function).is_some_and(|own| own.src.is_empty());
+    let authorship = if is_standard { Authorship::StandardBody } else { Authorship::User };
     let mut last = (Vec::new(), Vec::new());
     for at in 0..script.statements.len() {
         let context = |error: Error| {
@@ -486,7 +494,11 @@ pub(crate) fn run_sql(
         };
         last = (
             columns,
-            calls.statement(&query).and_then(|statement| calls.run(statement, arguments)).map_err(context)?.0,
+            calls
+                .statement_of(&query, &authorship)
+                .and_then(|statement| calls.run(statement, arguments))
+                .map_err(context)?
+                .0,
         );
     }
     Ok(last)

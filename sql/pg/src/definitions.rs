@@ -85,7 +85,7 @@ pub struct ShownExpression {
 }
 
 /// What ALTER TABLE has made of a table's names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Altered {
     /// Its id.
     pub table: u32,
@@ -95,6 +95,8 @@ pub struct Altered {
     pub columns: Vec<Option<String>>,
     /// Names of the new columns. USING and NATURAL JOIN must keep their meaning beside them.
     pub added: Vec<String>,
+    /// Old and new names of its renamed unique constraints.
+    pub constraints: Vec<(String, String)>,
 }
 
 impl Names {
@@ -374,6 +376,7 @@ impl Names {
         let Some(query) = view_query(&Here::naming(facts, self), view)? else { return Ok(false) };
         let mut prepared = query.clone();
         display.query(&mut prepared);
+        crate::compat::merged_columns::make_unique(&mut prepared);
         only::mark(&mut prepared, &Here::naming(facts, self))?;
         Ok(prepared != query)
     }
@@ -386,6 +389,7 @@ impl Names {
         let Some(mut query) = view_query(&Here::naming(facts, self), oid)? else { return Ok(None) };
         let mut display = Display::new(now, &facts.schemas);
         display.query(&mut query);
+        crate::compat::merged_columns::make_unique(&mut query);
         let now = display.finish()?;
         let only = only::mark(&mut query, &Here::naming(facts, &now))?;
         // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
@@ -429,8 +433,12 @@ impl Names {
             catalog.rename_relation(oid, name)?;
         }
         for (number, column) in (1..).zip(&altered.columns) {
-            if let Some(column) = column {
-                catalog.rename_column(oid, number, column)?;
+            // A dropped column keeps its place, with an empty name.
+            catalog.rename_column(oid, number, column.as_deref().unwrap_or_default())?;
+        }
+        for (old, new) in &altered.constraints {
+            if let Some(constraint) = self.catalog().constraints_of(oid).find(|own| own.name == *old) {
+                catalog.rename_constraint(constraint.oid, new)?;
             }
         }
         // No statement reads them yet, so their types do not matter.

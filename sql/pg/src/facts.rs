@@ -103,6 +103,8 @@ pub struct User {
     pub session: Arc<str>,
     /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
     pub authority: Option<Arc<dyn Authority>>,
+    /// [`Facts::schemas`] is a session's search path. Otherwise a string body is read with the path of its creation.
+    pub has_search_path: bool,
 }
 
 impl User {
@@ -112,6 +114,7 @@ impl User {
             current: authority.user_name().into(),
             session: authority.session_user_name().into(),
             authority: Some(authority),
+            has_search_path: true,
         }
     }
 }
@@ -119,6 +122,6 @@ impl User {
 impl Default for User {
     fn default() -> Self {
         static POSTGRES: LazyLock<Arc<str>> = LazyLock::new(|| "postgres".into());
-        User { current: Arc::clone(&POSTGRES), session: Arc::clone(&POSTGRES), authority: None }
+        User { current: Arc::clone(&POSTGRES), session: Arc::clone(&POSTGRES), authority: None, has_search_path: false }
     }
 }

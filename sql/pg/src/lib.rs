@@ -69,6 +69,7 @@ mod json_subscripts;
 pub mod keys;
 pub mod languages;
 mod leading;
+pub mod lexemes;
 mod lists;
 pub mod locators;
 pub mod locks;

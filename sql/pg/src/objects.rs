@@ -497,6 +497,10 @@ impl Names {
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
+        let made: &Names = self;
+        if let Some((oid, view)) = crate::compat::view_columns::corrected(&parsed.node, || Here::naming(facts, made)) {
+            self.catalog_mut().set_view_text(oid, view.text, view.path)?;
+        }
         Ok(defined
             .messages
             .into_iter()

@@ -13,7 +13,29 @@ use crate::{
     walk::clauses,
 };
 
-/// The view whose owner needs the privileges of `perm`.
+/// Who has written the parts of a statement. The schemas of a stored part were checked when it was stored.
+pub(crate) enum Authorship {
+    /// The user has written all of it.
+    User,
+    /// It belongs to a RETURN or BEGIN ATOMIC body.
+    StandardBody,
+    /// Rules have rewritten it.
+    Rules {
+        /// The relation of the rule that has the statement as its action, then that of the action which has fired this rule, and so on.
+        rule_relations: Vec<u32>,
+        /// The least location in a rule's text.
+        offset: usize,
+    },
+}
+
+impl Authorship {
+    /// The relations whose owners' privileges and policies count, from the outermost statement inwards.
+    pub(crate) fn rule_relations(&self) -> &[u32] {
+        if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
+    }
+}
+
+/// The view, or the relation of a rule, whose owner needs the privileges of `perm`.
 pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
@@ -36,13 +58,19 @@ pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> 
 }
 
 /// Checks USAGE on the schemas of the relations and functions that the statement's own text names.
-pub(crate) fn check_schemas(query: &Query, authority: &dyn Authority) -> Result<()> {
+pub(crate) fn check_schemas(query: &Query, authorship: &Authorship, authority: &dyn Authority) -> Result<()> {
+    let end = match authorship {
+        Authorship::User => usize::MAX,
+        Authorship::StandardBody => return Ok(()),
+        Authorship::Rules { offset, .. } => *offset,
+    };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
-    check_calls(query, authority)
+    check_calls(query, end, authority)
 }
 
-fn check_calls(query: &Query, authority: &dyn Authority) -> Result<()> {
+/// Checks the calls whose locations are less than `end`.
+fn check_calls(query: &Query, end: usize, authority: &dyn Authority) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {
         let called = match &expr.kind {
@@ -50,11 +78,11 @@ fn check_calls(query: &Query, authority: &dyn Authority) -> Result<()> {
             ExprKind::Agg(call) => Some(call.oid),
             ExprKind::Window(call) => Some(call.oid),
             ExprKind::ScalarArrayOp { func, .. } => Some(*func),
-            ExprKind::SubLink(link) => check_calls(&link.query, authority).map(|()| None)?,
+            ExprKind::SubLink(link) => check_calls(&link.query, end, authority).map(|()| None)?,
             _ => None,
         };
         // A stored expression, such as a default, has no location.
-        if let (Some(function), Some(_)) = (called, expr.location) {
+        if let (Some(function), Some(_)) = (called, expr.location.filter(|location| *location < end)) {
             authority.check_schema_of(function).map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
@@ -62,5 +90,5 @@ fn check_calls(query: &Query, authority: &dyn Authority) -> Result<()> {
     let written = query.relations.iter().filter(|relation| relation.oid == 0);
     let inner = written.filter_map(|relation| relation.subquery.as_deref());
     let mut inner = inner.chain(query.ctes.iter().map(|cte| &*cte.query)).chain(clauses(query));
-    inner.try_for_each(|inner| check_calls(inner, authority))
+    inner.try_for_each(|inner| check_calls(inner, end, authority))
 }

@@ -63,7 +63,15 @@ enum Source<'a> {
 }
 
 /// Adds the policies to a statement. The statement then also needs the privileges of their conditions. 42P17 for a policy that reads itself.
-pub(crate) fn apply(query: &mut Query, here: &Here<'_>, names: &Names, authority: &dyn Authority) -> Result<()> {
+///
+/// `rules` are the [relations of the rules](privileges::Authorship::rule_relations) that have made the statement.
+pub(crate) fn apply(
+    query: &mut Query,
+    here: &Here<'_>,
+    names: &Names,
+    authority: &dyn Authority,
+    rules: &[u32],
+) -> Result<()> {
     let mut applies = false;
     for perm in &query.perms {
         applies |= authority.policies(perm.relid, privileges::through(perm))?.is_some();
@@ -72,8 +80,9 @@ pub(crate) fn apply(query: &mut Query, here: &Here<'_>, names: &Names, authority
         return Ok(());
     }
     let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
-    let mut rewrite = Rewrite { here, names, authority, perms, funcs, expanding: Vec::new() };
-    rewrite.statement(query, None)?;
+    let mut rewrite = Rewrite { here, names, authority, perms, funcs, expanding: Vec::new(), rules: rules.iter() };
+    let through = rewrite.rules.next().copied();
+    rewrite.statement(query, through)?;
     (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
     if may_leak(query) {
         visit_mut(query, &mut raise_barriers);
@@ -89,6 +98,8 @@ struct Rewrite<'a> {
     funcs: Vec<u32>,
     /// The tables whose policies hold the subquery that is being rewritten.
     expanding: Vec<u32>,
+    /// The relations of the rules whose actions are still to be met.
+    rules: std::slice::Iter<'a, u32>,
 }
 
 impl Rewrite<'_> {
@@ -98,7 +109,7 @@ impl Rewrite<'_> {
         let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
         self.query(query, through, source)?;
         clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, Source::Given))?;
-        query.ctes.extend(self.checks(&write)?);
+        query.ctes.extend(self.checks(&write, through)?);
         query.write = Some(write);
         Ok(())
     }
@@ -109,15 +120,20 @@ impl Rewrite<'_> {
         for at in 0..query.relations.len() {
             let source = if at > 0 && matches!(source, Source::Target(_)) { Source::Read } else { source };
             let locked = query.row_marks.iter().any(|mark| mark.relation == at);
+            let fires_rule = crate::compat::rule_rows::is_rule_rows(&query.relations[at]);
             let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
             let conditions = match (subquery, source) {
                 (Some(view), _) if *oid != 0 => {
                     self.query(view, self.reader_in(*oid), Source::Read).map(|()| Vec::new())?
                 }
+                (Some(inner), _) if fires_rule => {
+                    let through = self.rules.next().copied();
+                    self.query(inner, through, Source::Read).map(|()| Vec::new())?
+                }
                 (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
                 _ if id_of(*oid).is_none() || cte.is_some() => continue,
                 (None, Source::Given) => continue,
-                (None, Source::Target(write)) => self.of_target(write)?,
+                (None, Source::Target(write)) => self.of_target(write, through)?,
                 (None, Source::Read) => self.of_read(*oid, through, locked)?,
             };
             if !conditions.is_empty() {
@@ -153,7 +169,7 @@ impl Rewrite<'_> {
     }
 
     /// The values of `through` for the table of a write, and whether the write reads the table's columns.
-    fn writers(&self, write: &Write) -> (Vec<Option<u32>>, bool) {
+    fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
             WriteKind::Update => UPDATE.1,
@@ -163,13 +179,13 @@ impl Rewrite<'_> {
         let perms = || self.perms.iter().filter(|perm| perm.relid == write.table && perm.required & bits != 0);
         let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::through).collect();
         if writers.is_empty() {
-            writers.push(None);
+            writers.push(through);
         }
         (writers, perms().any(|perm| perm.required & SELECT.1 != 0))
     }
 
-    fn of_target(&mut self, write: &Write) -> Result<Conditions> {
-        let (writers, reads) = self.writers(write);
+    fn of_target(&mut self, write: &Write, through: Option<u32>) -> Result<Conditions> {
+        let (writers, reads) = self.writers(write, through);
         let own = match write.kind {
             WriteKind::Update => Some(UPDATE),
             WriteKind::Delete => Some(DELETE),
@@ -180,9 +196,9 @@ impl Rewrite<'_> {
     }
 
     /// The checks of the rows of a write (manual, CREATE POLICY, "Policies Applied by Command Type").
-    fn checks(&mut self, write: &Write) -> Result<Vec<Cte>> {
+    fn checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
         use RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
-        let (writers, reads) = self.writers(write);
+        let (writers, reads) = self.writers(write, through);
         let merges = write.kind == WriteKind::Merge;
         let checks: &[RowCheck] = match write.kind {
             WriteKind::Insert if write.on_conflict.iter().any(|clause| clause.update.is_some()) => {

@@ -149,6 +149,12 @@ impl Names {
         parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
     }
 
+    /// Ends the adding of tables and objects. Afterwards only a statement's own expressions have locations.
+    pub fn finish(mut self) -> Result<Self> {
+        crate::compat::stored_locations::remove(self.catalog_mut())?;
+        Ok(self)
+    }
+
     /// There is no schema `public` any more.
     pub fn drop_public(&mut self) -> Result<()> {
         self.make("DROP SCHEMA public")

@@ -175,8 +175,8 @@ impl Altering<'_> {
             }
             (None, None) => None,
             (None, Some(text)) => {
-                let default =
-                    Expression::default(&text, &new.columns[at], &new.family.callable)?.for_statement(&pending.facts);
+                let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
+                let default = Expression::default(&text, &new.columns[at], &callable)?.for_statement(&pending.facts);
                 if default.is_volatile() {
                     Some(Source::volatile(&pending.catalog, default, &text)?)
                 } else {
@@ -327,7 +327,7 @@ impl Altering<'_> {
         }
         let mut new = foreign_key::next(table);
         if from.pg_type != to.pg_type {
-            super::expressions::keep_constants(&pending.catalog, &mut new, at)?;
+            super::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
         }
         new.columns[at].column_type = to;
         new.annotate(Topic::Storage, column.id, None);

@@ -153,7 +153,8 @@ pub async fn run(place: Place<'_>, pending: &mut Pending, alter: &AlterTable) ->
 fn change_other(pending: &mut Pending, alter: &AlterTable, found: &Securable, action: &AlterAction) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
-        (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name),
+        (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
+            .and_then(|()| super::object::follow(pending, table)),
         (AlterAction::AttachIndex(other), ..) => family::attach_index(pending, &alter.name, other),
         (AlterAction::Hint(said), Some(table), _) => {
             let mut new = foreign_key::next(table);

@@ -100,7 +100,7 @@ pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain)
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
     super::authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    let made = names.bind_object(id, &[(parsed.text(), &facts)], &names)?.object;
+    let made = names.bind_object(id, &[(parsed.text(), &facts)], &names, binding::RenameMode::References)?.object;
     for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
         check_rows(place, &pending.catalog, column, (&old, &change)).await?;
     }

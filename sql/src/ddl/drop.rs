@@ -170,7 +170,7 @@ pub async fn run(
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
-    object::check_same_columns(&before, &pending.catalog, narrowed).map(|()| notices)
+    object::follow_dropped_columns(&before, pending, narrowed).map(|()| notices)
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {

@@ -7,7 +7,10 @@ use catalog::{
     error::{SqlError, SqlResult},
     names,
 };
-use pg::{Facts, Names, binding::TextKind};
+use pg::{
+    Facts, Names,
+    binding::{RenameMode, TextKind},
+};
 
 use super::Pending;
 
@@ -59,7 +62,7 @@ impl Dependents {
             let bound = old.bind(None, names)?;
             let new = ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) };
             rewritten.extend((new.statements != old.statements).then(|| Arc::new(new.clone())));
-            objects.push((new, bound));
+            objects.push((old, new, bound));
         }
         pending.put_objects(rewritten);
         for old in self.tables.iter().filter_map(|id| catalog.by_id(*id)) {
@@ -68,12 +71,18 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // The deparser gives aliases to the columns of USING and NATURAL JOIN, and to tables whose names meet.
+        // USING, NATURAL JOIN and names that collide need aliases. The deparser chooses those that PostgreSQL shows, but it reads no write.
         let mut doubtful = Vec::new();
-        for (new, bound) in objects {
+        for (old, new, bound) in objects {
+            if pending.catalog.check_bound(new.id, &bound).is_ok() {
+                continue;
+            }
+            if let Ok(statements) = names[0].restated(new.id, &new.statements, names[1]) {
+                pending.put_object(Arc::new(ObjectDescriptor { statements, ..new.clone() }));
+            }
             if pending.catalog.check_bound(new.id, &bound).is_err() {
+                let statements = old.bind_with(RenameMode::Aliases, None, names)?.statements;
                 doubtful.push((new.id, new.name.clone(), bound));
-                let Ok(statements) = names[0].restated(new.id, &new.statements, names[1]) else { continue };
                 pending.put_object(Arc::new(ObjectDescriptor { statements, ..new }));
             }
         }
@@ -101,20 +110,21 @@ pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Se
     let Some(now) = pending.catalog.sequence(old.id) else { return Ok(()) };
     let name = (now.schema.clone(), now.name.clone());
     let was = names::with_dependents(old.id, before)?;
-    let is = was.altered(&pg::Altered { table: old.id, name, columns: Vec::new(), added: Vec::new() })?;
+    let is = was.altered(&pg::Altered { table: old.id, name, ..Default::default() })?;
     Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
 }
 
-/// Before a column gets another type: the constants of its default and of its checks keep the types that they have.
-pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+/// Before a column gets the type with oid `to`: the constants of its default, its checks and its indexes keep the types that they have.
+pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize, to: u32) -> SqlResult<()> {
     let (id, column) = (table.id, table.columns[at].clone());
-    let default = table.columns[at].default.iter_mut().filter(|_| column.sequence.is_none());
-    let checks = table.checks.iter_mut().filter(|check| pg::binding::columns_of(&check.expr).contains(&column.name));
-    let checks = checks.map(|check| (TextKind::Expression, &mut check.expr));
-    for (kind, text) in default.map(|text| (column.assignment(), text)).chain(checks) {
-        *text = names::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()))?;
+    let keep = |(kind, text): (TextKind, &mut String)| -> SqlResult<()> {
+        *text = names::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()), to)?;
+        Ok(())
+    };
+    if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {
+        keep((column.assignment(), default))?;
     }
-    Ok(())
+    table.texts_mut().into_iter().filter(|(kind, text)| kind.columns(text).contains(&column.name)).try_for_each(keep)
 }
 
 /// Binds the checks and the indexes over a column again, after ALTER COLUMN TYPE. As in PostgreSQL, their calls may find other overloads.

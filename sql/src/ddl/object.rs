@@ -247,7 +247,11 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
 pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
-    if (&now.schema, &now.name) == (&before.schema, &before.name) && columns(&now) == columns(before) {
+    let altered = alteration(before, &now);
+    if (&now.schema, &now.name) == (&before.schema, &before.name)
+        && columns(&now) == columns(before)
+        && altered.constraints.is_empty()
+    {
         return Ok(());
     }
     let mut earlier = CatalogSnapshot::clone(&pending.catalog);
@@ -260,23 +264,50 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     if dependents.objects.is_empty() && dependents.tables.is_empty() {
         return Ok(());
     }
-    let name_now = |id: u32| now.columns.iter().find(|column| column.id == id).map(|column| column.name.clone());
-    let altered = pg::Altered {
-        table: before.id,
-        name: (now.schema.clone(), now.name.clone()),
-        columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
-        added: now
-            .visible()
-            .filter(|(_, new)| new.id >= before.next_column_id)
-            .map(|(_, new)| new.name.clone())
-            .collect(),
-    };
     let was = names::with_dependents(before.id, &earlier)?;
     dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
 }
 
+/// How the names of a table have changed.
+fn alteration(before: &Table, now: &Table) -> pg::Altered {
+    let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
+    let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
+    let indexes = before
+        .indexes
+        .iter()
+        .filter(|old| old.constraint)
+        .filter_map(|old| Some((old.name.clone(), now.indexes.iter().find(|new| new.id == old.id)?.name.clone())));
+    let constraints = indexes.chain(before.primary_key.clone().zip(now.primary_key.clone()));
+    pg::Altered {
+        table: before.id,
+        name: (now.schema.clone(), now.name.clone()),
+        columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
+        added: added.map(|(_, new)| new.name.clone()).collect(),
+        constraints: constraints.filter(|(old, new)| old != new).collect(),
+    }
+}
+
+/// Takes the columns that `tables` have lost out of the alias lists of the objects that read those tables.
+pub fn follow_dropped_columns(before: &CatalogSnapshot, pending: &mut Pending, tables: BTreeSet<u32>) -> SqlResult<()> {
+    let now = Arc::clone(&pending.catalog);
+    for old in Dependents::of(&now, tables.iter().copied()).objects.into_iter().filter_map(|id| now.object(id)) {
+        let was = names::about(old.id, before)?;
+        let mut is = pg::Names::clone(&was);
+        for id in old.tables.iter().filter(|id| tables.contains(*id)) {
+            if let Some((wide, narrow)) = before.by_id(*id).zip(now.by_id(*id)) {
+                is = is.altered(&alteration(wide, narrow))?;
+            }
+        }
+        let new = old.with_bound(&old.bind(None, [&*was, &is])?);
+        if new.statements != old.statements {
+            pending.put_object(Arc::new(ObjectDescriptor { version: old.version + 1, ..new }));
+        }
+    }
+    check_same_columns(before, &pending.catalog, tables)
+}
+
 /// 0A000 when a view reads other columns since its tables have lost some. A list of aliases names columns by their places.
-pub fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
+fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
     let views = tables.iter().flat_map(|id| now.users_of(*id));
     let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));
     let ids = Vec::from_iter(views.map(|view| view.id));

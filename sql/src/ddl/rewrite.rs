@@ -62,7 +62,7 @@ pub enum Source {
 impl Source {
     /// For an expression and its bound text. 42501 for a sequence that the user may not draw from.
     pub fn volatile(catalog: &catalog::CatalogSnapshot, expression: Expression, text: &str) -> SqlResult<Self> {
-        let sequences = catalog.callable(std::iter::once(text)).sequences().to_vec();
+        let sequences = catalog.callable(std::iter::once(text)).with_late_sequences(text, catalog).sequences().to_vec();
         sequences.iter().try_for_each(|own| catalog.check_sequence(own, catalog::access::SequenceUse::Next(&[])))?;
         Ok(Source::Volatile(Arc::new(expression), sequences))
     }

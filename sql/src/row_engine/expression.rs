@@ -26,7 +26,7 @@ pub struct Expression {
     /// The table whose row it reads, with the positions and types of its columns.
     reads: Option<(u32, Vec<(usize, ColumnType)>)>,
     gives: ColumnType,
-    /// The search path of the bodies of its functions.
+    /// The search path of the bodies of its functions, where no session computes it.
     body_path: Vec<String>,
     /// Those of the one statement that computes it.
     facts: Option<Arc<pg::Facts>>,
@@ -191,7 +191,10 @@ impl Expression {
 
     /// The same for an expression that may call `nextval`.
     pub fn eval_drawing(&self, env: &Env<'_>, draws: Option<Arc<Mutex<Draws>>>) -> SqlResult<Datum> {
-        let of_env = || pg::Facts { schemas: self.body_path.clone(), ..values::facts(env.settings, env.now_us) };
+        let of_env = || match values::facts(env.settings, env.now_us) {
+            facts if facts.user.has_search_path => facts,
+            facts => pg::Facts { schemas: self.body_path.clone(), ..facts },
+        };
         let facts = self.facts.as_deref().map_or_else(of_env, pg::Facts::clone);
         let host = Box::new(Host { settings: env.settings.clone(), draws });
         let run = pg::Run { parameters: Vec::new(), facts, host, written: Vec::new() };

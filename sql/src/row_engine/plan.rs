@@ -114,7 +114,7 @@ impl RowPlan {
         let (Some(parsed), true) = (parsed.pop(), parsed.is_empty()) else { return Err(refused()) };
         // A client may declare a parameter with a type that the text does not name.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
-        let spoken = types.fold(sql.to_owned(), |text, known| text + " " + &quoted(&known.name));
+        let spoken = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
         let names = names::of(&spoken, catalog)?;
         match parsed.kind() {
             Kind::Code => return Self::of_code((&parsed, sql), names, catalog, facts),

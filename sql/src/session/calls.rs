@@ -8,7 +8,6 @@ use catalog::{
     names,
     system::table::SystemTable,
     table_locks::Mode,
-    types::FormatSettings,
 };
 use futures::future::BoxFuture;
 use pg::call_scope::SharedSnapshot;
@@ -224,7 +223,7 @@ impl Session {
         let tables = table_locks(&plan, Linked::No);
         self.usable(&StatementPlan { tables, ..StatementPlan::plain(PlanKind::Empty) }, reader.main())?;
         let now_us = self.open(false)?.now_us;
-        let settings = FormatSettings { now_us, ..self.settings.format.clone() };
+        let settings = self.settings_at(now_us);
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
         let is_linked = plan.calls || Linked::of_plan(&plan) != Linked::No;
         let mut work = Work {

@@ -578,7 +578,7 @@ impl Session {
 
     /// The session's settings with the time of its transaction.
     pub(super) fn timed_settings(&self) -> FormatSettings {
-        FormatSettings { now_us: self.now_us(), ..self.settings.format.clone() }
+        self.settings_at(self.now_us())
     }
 
     /// Makes a statement's changes those of the transaction.

@@ -16,7 +16,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, FormatSettings, PgType, values},
+    types::{Datum, PgType, values},
 };
 use futures::FutureExt;
 use kv::Txn;
@@ -358,7 +358,7 @@ impl Session {
         let (reader, filling) = self.reader().await?;
         self.usable(statement, reader.main())?;
         let now_us = self.open(false)?.now_us;
-        let settings = FormatSettings { now_us, ..self.settings.format.clone() };
+        let settings = self.settings_at(now_us);
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
         let mut work = Work {
             reader,

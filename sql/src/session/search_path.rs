@@ -7,6 +7,7 @@ use catalog::{
     descriptor::TEMPORARY,
     snapshot::{Actor, Searched},
     system::PG_CATALOG,
+    types::FormatSettings,
 };
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -53,6 +54,8 @@ struct Seen {
     path: Arc<[String]>,
     session: (Actor, bool, Option<u64>),
     seen: Arc<CatalogSnapshot>,
+    /// The schemas of `path` that exist and that the user may use.
+    schemas: Arc<[String]>,
 }
 
 impl Session {
@@ -90,6 +93,14 @@ impl Session {
         self.transaction.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
     }
 
+    /// The session's settings with its search path, for a transaction that began at `now_us`.
+    pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
+        // The snapshot brings the view up to date.
+        drop(self.snapshot());
+        let search_path = self.view.0.lock().as_ref().map(|known| Arc::clone(&known.schemas));
+        FormatSettings { now_us, search_path, ..self.settings.format.clone() }
+    }
+
     pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older = self.older_catalog(&catalog).map(|older| older.version);
         let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
@@ -101,7 +112,8 @@ impl Session {
             return Arc::clone(&known.seen);
         }
         let seen = self.gateway.seen_catalogs().of(&catalog, self.searched(&catalog, false));
-        *view = Some(Seen { catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) });
+        let schemas = pg::authority::Authority::schemas(&*seen).into();
+        *view = Some(Seen { schemas, catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) });
         seen
     }
 }

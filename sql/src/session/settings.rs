@@ -367,7 +367,7 @@ impl Settings {
     fn name_users(&mut self) {
         let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
-        self.format.user = pg::User { current: current.into(), session: session.into(), authority: None };
+        self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
     /// All that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {

@@ -524,6 +524,8 @@ pub struct FormatSettings {
     pub extensions: Arc<BTreeMap<String, String>>,
     /// The names of the session's roles, for defaults and checks. It has no authority.
     pub user: pg::User,
+    /// The schemas that the session searches, for checks and defaults. `None` for indexes, which must not depend on a session.
+    pub search_path: Option<Arc<[String]>>,
     /// When the transaction began, for what `'now'` means; 0 where that is not known.
     pub now_us: i64,
 }
@@ -540,6 +542,7 @@ impl Default for FormatSettings {
             text_search: pg::languages::DEFAULT,
             extensions: Arc::default(),
             user: pg::User::default(),
+            search_path: None,
             now_us: 0,
         }
     }

@@ -14,7 +14,7 @@ use crate::error::{SqlError, SqlResult};
 /// What `pg` may know of a session that shows values this way.
 pub fn facts(settings: &FormatSettings) -> pg::Facts {
     let now = values::to_epoch(settings.now_us);
-    pg::Facts {
+    let mut facts = pg::Facts {
         zone: settings.time_zone.clone(),
         date_format: settings.date_format,
         interval_style: settings.interval_style,
@@ -26,7 +26,11 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
         transaction_start: now,
         clock: settings.clock.clone(),
         ..pg::Facts::default()
+    };
+    if let Some(schemas) = &settings.search_path {
+        (facts.schemas, facts.user.has_search_path) = (schemas.to_vec(), true);
     }
+    facts
 }
 
 /// The input function, with the type's modifier. 0A000 for a time that hangs on the present, where that is not known.

@@ -189,7 +189,7 @@ impl Names {
             let again = new.rewrite_text(table, (kind, &bound), &Facts::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
-        // A field of a composite type has no location.
+        // The rewriter cannot tell equally named fields of two types apart, and does not expand `(row).*`.
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
@@ -201,8 +201,10 @@ impl Names {
         })
     }
 
-    /// A bound text whose quoted literals say their types, so that they keep them when a column gets another type. Strings stay bare.
-    pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str)) -> Result<String> {
+    /// A bound text whose quoted literals say their types, so that they keep them when a column gets another type.
+    ///
+    /// Strings stay bare if that type, `to`, is a string type too.
+    pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
         let references = self.rewrite_text(Some(table), (kind, text), &Facts::without_path(), self)?.references;
         let (statement, expressions) = kind.parse(text)?;
         let (mut source, sites, catalog) = (Source::new(&statement)?, Sites::of(&expressions), self.catalog());
@@ -210,7 +212,8 @@ impl Names {
         for (location, type_oid) in references.literal_types {
             let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
             let name = own.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
-            let name = name.filter(|_| !matches!(type_oid, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::UNKNOWN));
+            let are_strings = [type_oid, to].iter().all(|own| matches!(*own, oid::TEXT | oid::VARCHAR));
+            let name = name.filter(|_| type_oid != oid::UNKNOWN && !are_strings);
             let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
             if let Some((at, name)) = at.zip(name) {
                 source.append(at, &format!("::{name} "));

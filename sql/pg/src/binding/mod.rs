@@ -12,12 +12,17 @@
 //! gives another tree for lists of `varchar`. Functions and operators are named by [alias schemas](crate::aliases).
 //!
 //! A rename is the same step: the text is analysed in the old catalog, and written with the names of the new one.
-//! Each result is analysed again, and must have the same [`Fingerprint`].
+//! Each result is analysed again, and must have the same [`Fingerprint`]. Where the new names would change the meaning,
+//! as in USING or NATURAL JOIN, aliases keep the old ones ([`RenameMode`]).
 
+mod columns;
 mod expression;
+mod from_items;
 mod object;
+mod range_table;
 mod references;
 mod rewrite;
+mod rule_privileges;
 mod rules;
 mod sites;
 mod source;
@@ -27,4 +32,5 @@ pub use expression::{
 };
 pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
+pub use rewrite::RenameMode;
 pub(crate) use rules::BoundRules;

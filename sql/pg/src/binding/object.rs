@@ -3,13 +3,13 @@
 use std::{borrow::Cow, collections::BTreeSet};
 
 use rupg_analyze::{Env, Params, SqlBody};
-use rupg_catalog::{Catalog, Function, FunctionBody, NewRule, PG_PROC, RangePart};
+use rupg_catalog::{Catalog, Function, FunctionBody, NewRule, PG_CONSTRAINT, PG_PROC, RangePart};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{AlterTableType, ConstrType, DefElem, Node, ObjectType};
 
 use super::{
     references::{Collector, Fingerprint, References, assigned, type_name},
-    rewrite::{Rewriter, full_name, relation_oid, type_oid},
+    rewrite::{RenameMode, Rewriter, full_name, relation_oid, type_oid},
     sites::Sites,
     source::{Source, parse_tree},
 };
@@ -40,11 +40,30 @@ pub fn standard_body(statement: &str) -> Option<&str> {
     Some(source.slice(first, source.count() - 1))
 }
 
+/// The statement with `SELECT * FROM t` for each `TABLE t`, whose columns have no location.
+fn without_table_commands(text: &str) -> Result<String> {
+    let mut source = Source::new(text)?;
+    for table in Sites::of([&parse_tree(text)?]).from_tables {
+        let name = source.at(table.location).unwrap_or(0);
+        let before = (0..name).rfind(|at| !source.is(*at, "only") && !source.is(*at, "("));
+        if let Some(keyword) = before.filter(|at| source.is(*at, "table")) {
+            source.replace(keyword, keyword, "SELECT * FROM");
+        }
+    }
+    Ok(source.finish())
+}
+
 impl Names {
     /// Binds the statements of object `id`. These names and each statement's facts resolve it, and `new` has the object and the names to write.
     ///
     /// The object's own name is written into its statements, and those that have renamed it are left out.
-    pub fn bind_object(&self, id: u32, statements: &[(&str, &Facts)], new: &Names) -> Result<BoundObject> {
+    pub fn bind_object(
+        &self,
+        id: u32,
+        statements: &[(&str, &Facts)],
+        new: &Names,
+        mode: RenameMode,
+    ) -> Result<BoundObject> {
         let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let (mut texts, mut references, mut fingerprint) = (Vec::new(), BTreeSet::new(), Fingerprint::default());
         if object.kind == ObjectKind::Operator {
@@ -54,10 +73,10 @@ impl Names {
             let (old, facts) = (self.with_aliases(text)?, Facts::clone(facts).with_markers(text));
             let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Here::naming(&facts, &old)));
             let corrected = parsed.transpose()?.flatten();
-            let text = corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text());
+            let text = &without_table_commands(corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text()))?;
             let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
             if !binder.is_implied() {
-                let (text, found) = binder.bind().map_err(|error| error.with_position(None))?;
+                let (text, found) = binder.bind(mode).map_err(|error| error.with_position(None))?;
                 texts.push(text);
                 references.extend(found.addresses);
                 fingerprint.extend(found.fingerprint);
@@ -68,7 +87,7 @@ impl Names {
         for used in references.iter().filter_map(|used| object_of(used.oid)).chain(marked) {
             object.objects.extend(Some(used).filter(|used| !object.objects.contains(used)));
         }
-        for used in references.iter().filter_map(|used| table_of(used.oid)) {
+        for used in references.iter().filter(|used| used.class != PG_CONSTRAINT).filter_map(|used| table_of(used.oid)) {
             object.tables.extend(Some(used).filter(|used| !object.tables.contains(used)));
         }
         texts.extend(new.comment_statements(id));
@@ -109,11 +128,12 @@ impl Binder<'_> {
         renames && !self.belongs_to_table() && self.multirange().is_none()
     }
 
-    fn bind(&self) -> Result<(String, References)> {
+    fn bind(&self, mode: RenameMode) -> Result<(String, References)> {
         let own_name = self.own_name();
         let references = self.references()?;
         let here = Here::naming(self.facts, self.old);
         let mut rewriter = Rewriter::new(Source::new(self.text)?, references, &here, [self.old, self.new]);
+        rewriter.mode = mode;
         match &self.tree {
             Node::RenameStmt(rename) if self.belongs_to_table() => {
                 rename.relation.iter().for_each(|table| _ = rewriter.relation(table));
@@ -159,7 +179,7 @@ impl Binder<'_> {
             return (first == last || source.is(first, "pg_temp")).then(|| source.replace(first, last, &name));
         }
         // The body may qualify an argument by the function's name.
-        for at in Vec::from_iter(rewriter.references.parameters.iter().filter_map(|location| source.at(*location))) {
+        for at in Vec::from_iter(rewriter.references.parameters.keys().filter_map(|location| source.at(*location))) {
             if source.is(at + 1, ".") && source.word(at) == source.word(last) {
                 source.replace(at, at, &quoted(&self.object.name));
             }

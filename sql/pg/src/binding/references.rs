@@ -12,7 +12,10 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{Node, ResTarget, TypeCast, TypeName};
 use rupg_types::{Value, oid};
 
-use super::source::parse_tree;
+use super::{
+    range_table::{self, ColumnName, Origin, RangeItem},
+    source::parse_tree,
+};
 use crate::{
     Address, extensions::base_type, fifteen, here::Here, json_subscripts, lists, oids::object_of, walk::clauses,
 };
@@ -51,16 +54,15 @@ pub(super) struct Literal {
 }
 
 /// A column that an expression reads.
+#[derive(Clone)]
 pub(super) struct ColumnUse {
     pub location: usize,
-    /// The oid of its table or view; 0 for a subquery or a function.
-    pub relation: u32,
-    /// `attnum`; 0 for the whole row.
-    pub number: i16,
-    /// The names that the query has for the relation and the column.
-    pub names: (String, String),
-    /// How many columns the relation's alias lists; `None` without an alias.
-    pub aliases: Option<usize>,
+    /// The number is 0 for the whole row.
+    pub origin: Origin,
+    /// At least one name: that of the column's relation, and then those of the joins around it.
+    pub names: Vec<ColumnName>,
+    /// The column belongs to the table that its statement writes.
+    pub is_target: bool,
 }
 
 /// The references of one statement. Locations are bytes of its text.
@@ -71,7 +73,13 @@ pub(super) struct References {
     /// Locations and object ids of operators that are not built in.
     pub operators: Vec<(Option<usize>, u32)>,
     pub columns: Vec<ColumnUse>,
-    pub parameters: Vec<usize>,
+    /// The fields that are read from row values, or assigned.
+    pub fields: BTreeSet<Origin>,
+    pub joins: Vec<RangeItem>,
+    /// The functions in FROM, each with the location and the oid of its first call.
+    pub range_functions: Vec<((usize, u32), RangeItem)>,
+    /// The number of each parameter, by its location.
+    pub parameters: BTreeMap<usize, usize>,
     pub literals: Vec<Literal>,
     /// The type of each quoted literal, by its location.
     pub literal_types: BTreeMap<usize, u32>,
@@ -184,6 +192,18 @@ impl<'a> Collector<'a> {
 
     /// Collects from a query, without the queries of the views that it reads. `outer` has the nearest query first.
     pub(super) fn query(&mut self, query: &Query, outer: &[&Query]) {
+        let Some(write) = &query.write else { return self.level(query, &query.ctes, outer) };
+        let rows = without_checks(query, write);
+        self.level(rows, if rows.ctes.is_empty() { &query.ctes } else { &rows.ctes }, outer);
+        self.assignments(rows, write);
+        for clause in clauses(query).map(|clause| without_checks(clause, write)) {
+            let levels = [&[clause], outer].concat();
+            clause.exprs().into_iter().filter(|expr| is_written(expr)).for_each(|expr| self.expression(expr, &levels));
+        }
+    }
+
+    /// Collects from one level of a query.
+    fn level(&mut self, query: &Query, ctes: &[rupg_analyze::Cte], outer: &[&Query]) {
         let levels = [&[query], outer].concat();
         let sort_keys = query.sort.iter().chain(&query.group).chain(&query.distinct).map(|key| key.target).collect();
         self.feature(Feature::Query { sort_keys, row_marks: query.row_marks.len() });
@@ -192,20 +212,28 @@ impl<'a> Collector<'a> {
                 Some(inner) if relation.oid == 0 => self.query(inner, &levels),
                 _ => self.feature(Feature::Relation { oid: relation.oid, only: relation.only }),
             }
+            if let Some(function) = relation.function.as_ref().filter(|function| !function.coldefs.contains(&true))
+                && let Some((Expr { kind: ExprKind::Func(call), location: Some(location), .. }, _)) =
+                    function.calls.first()
+            {
+                let slots = range_table::relation_slots(self.catalog, relation);
+                let item = RangeItem { name: relation.name.clone(), aliases: relation.alias.clone(), slots };
+                self.found.range_functions.push(((*location, call.oid), item));
+            }
         }
-        query.ctes.iter().for_each(|cte| self.query(&cte.query, &levels));
-        // The analyser fills the row of a write with defaults and old values, and appends the table's checks.
-        let mut exprs = query.exprs();
-        if let Some(write) = &query.write {
-            exprs.drain(write.width.min(query.targets.len())..query.targets.len());
-            exprs.retain(|expr| is_written(expr));
-            self.assignments(query, write);
+        for join in range_table::joins(query) {
+            let (name, aliases) = (join.alias.clone().unwrap_or_default(), Some(join.aliases.clone()));
+            self.found.joins.push(RangeItem {
+                name,
+                aliases,
+                slots: range_table::join_slots(self.catalog, query, join),
+            });
         }
-        exprs.into_iter().for_each(|expr| self.expression(expr, &levels));
-        for clause in clauses(query) {
-            let levels = [&[clause], outer].concat();
-            clause.exprs().into_iter().filter(|expr| is_written(expr)).for_each(|expr| self.expression(expr, &levels));
-        }
+        ctes.iter().for_each(|cte| self.query(&cte.query, &levels));
+        // The analyser fills the row of a write with defaults and old values.
+        let exprs = query.exprs().into_iter().enumerate();
+        let written = exprs.filter(|(at, expr)| *at >= query.targets.len() || is_written(expr));
+        written.for_each(|(_, expr)| self.expression(expr, &levels));
     }
 
     fn assignments(&mut self, query: &Query, write: &Write) {
@@ -235,8 +263,9 @@ impl<'a> Collector<'a> {
             ExprKind::Agg(call) => self.call(expr, call.oid),
             ExprKind::Window(call) => self.call(expr, call.oid),
             ExprKind::Var(var) => self.column(expr, var, levels),
-            ExprKind::Param(_) => self.found.parameters.extend(expr.location),
-            ExprKind::FieldSelect(_, field) => self.feature(Feature::Field(*field)),
+            ExprKind::Param(number) => self.found.parameters.extend(expr.location.map(|location| (location, *number))),
+            ExprKind::FieldSelect(row, field) => self.field(row.ty, *field),
+            ExprKind::FieldStore(store) => store.fields.iter().for_each(|(field, _)| self.field(expr.ty, *field)),
             ExprKind::SubLink(link) => self.query(&link.query, levels),
             ExprKind::Const(value) => {
                 self.found.addresses.insert(match (value, expr.ty) {
@@ -248,7 +277,22 @@ impl<'a> Collector<'a> {
             }
             _ => {}
         }
+        if let (Some(query), false) = (levels.first(), matches!(expr.kind, ExprKind::Var(_))) {
+            // A merged column of USING may be COALESCE or a cast.
+            self.column_use(expr, query, (0, 1), Vec::new());
+        }
         expr.children().into_iter().for_each(|child| self.expression(child, levels));
+    }
+
+    /// `index` counts the attributes that are not dropped.
+    fn field(&mut self, row_type: u32, index: usize) {
+        let row = range_table::relation_of_type(self.catalog, row_type);
+        let origin = row.and_then(|row| {
+            let (number, _) = (1..i16::MAX).zip(&row.columns).filter(|(_, column)| !column.dropped).nth(index)?;
+            Some((row.oid, number))
+        });
+        self.feature(Feature::Field(origin.map_or(index, |(_, number)| usize::from(number.unsigned_abs()))));
+        self.found.fields.extend(origin);
     }
 
     fn call(&mut self, expr: &Expr, function: u32) {
@@ -275,24 +319,43 @@ impl<'a> Collector<'a> {
     }
 
     fn column(&mut self, expr: &Expr, var: &Var, levels: &[&Query]) {
-        let number = var.attnum;
-        self.feature(Feature::Column { levels_up: var.levels_up, relation: var.relation, number });
-        let Some(relation) = levels.get(var.levels_up).and_then(|query| query.relations.get(var.relation)) else {
-            return;
+        let (catalog, levels_up, number) = (self.catalog, var.levels_up, var.attnum);
+        let found = levels.get(levels_up).and_then(|query| Some((*query, query.relations.get(var.relation)?)));
+        let Some((query, relation)) = found else {
+            return self.feature(Feature::Column { levels_up, relation: var.relation, number });
         };
-        let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
-        let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
-        let name = alias.or(relation.columns.get(index).map(|column| &column.name)).cloned().unwrap_or_default();
-        if let (Ok(column @ 1..), 1..) = (u32::try_from(number), relation.oid) {
-            self.found.addresses.insert(Address { column, ..Address::relation(relation.oid) });
+        // RETURNING finds the columns of other tables behind those of its own.
+        if number > 0 && catalog.relation(relation.oid).is_some_and(|table| table.column(number).is_none()) {
+            return;
         }
-        self.found.columns.extend(expr.location.map(|location| ColumnUse {
-            location,
-            relation: relation.oid,
-            number,
-            names: (relation.name.clone(), name),
-            aliases: relation.alias.as_ref().map(Vec::len),
-        }));
+        let origin = range_table::origin(catalog, relation, number);
+        // The other columns of a function, such as the ordinality, move when a row type grows.
+        let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
+        let position = match &relation.function {
+            Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),
+            _ => origin.1,
+        };
+        self.feature(Feature::Column { levels_up, relation: var.relation, number: position });
+        if let (Ok(column @ 1..), 1..) = (u32::try_from(origin.1), origin.0) {
+            self.found.addresses.insert(Address { column, ..Address::relation(origin.0) });
+        }
+        self.column_use(expr, query, origin, vec![range_table::own_name(relation, number)]);
+    }
+
+    fn column_use(&mut self, expr: &Expr, query: &Query, origin: Origin, mut names: Vec<ColumnName>) {
+        let Some(location) = expr.location else { return };
+        range_table::add_join_names(query, expr, &mut names);
+        if !names.is_empty() {
+            self.found.columns.push(ColumnUse { location, origin, names, is_target: false });
+        }
+    }
+}
+
+/// The rows of a write, without the outer query in which the analyser computes generated columns and checks.
+fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
+    match &query.relations[..] {
+        [rows] if rows.oid == 0 && rows.name == write.name => rows.subquery.as_deref().unwrap_or(query),
+        _ => query,
     }
 }
 

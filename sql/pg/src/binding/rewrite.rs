@@ -3,17 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rupg_analyze::figure_colname;
-use rupg_catalog::{Catalog, PG_TYPE};
+use rupg_catalog::{Catalog, PG_CONSTRAINT, PG_TYPE};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{Node, RangeVar, TypeName};
 use rupg_types::{Value, oid};
 
-use super::{
-    references::{ColumnUse, References},
-    sites::Sites,
-    source::Source,
-};
+use super::{references::References, sites::Sites, source::Source};
 use crate::{
     Address, Facts, Names, aliases,
     here::Here,
@@ -41,27 +37,50 @@ pub(super) fn type_oid(here: &Here<'_>, name: TypeName) -> Option<u32> {
     rupg_analyze::param_types(&vec![Some(Node::TypeName(Box::new(name)))], here).ok()?.pop()
 }
 
+/// How a query takes the new names of the relations in its FROM clauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RenameMode {
+    /// Each reference gets the new name.
+    References,
+    /// The relation gets an alias with its old names, and the references stay.
+    Aliases,
+}
+
 /// Rewrites one text.
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
     pub references: References,
     /// Resolves the names of the text.
-    here: &'a Here<'a>,
-    old: &'a Catalog,
+    pub here: &'a Here<'a>,
+    pub old: &'a Catalog,
     /// Has the names to write.
-    new: &'a Names,
+    pub new: &'a Names,
     /// The text is an expression of one table, whose columns need no qualifier.
     pub is_of_table: bool,
     /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
     pub is_rule: bool,
     /// Old names that the text has lost. A result column may have been named after one.
-    lost_names: BTreeSet<String>,
+    pub lost_names: BTreeSet<String>,
+    pub mode: RenameMode,
+    /// The FROM items whose aliases keep their old names.
+    pub aliased_items: BTreeSet<String>,
 }
 
 impl<'a> Rewriter<'a> {
     pub(super) fn new(source: Source<'a>, references: References, here: &'a Here<'a>, names: [&'a Names; 2]) -> Self {
         let (old, new) = (&**names[0].catalog(), names[1]);
-        Rewriter { source, references, here, old, new, is_of_table: false, is_rule: false, lost_names: BTreeSet::new() }
+        Rewriter {
+            source,
+            references,
+            here,
+            old,
+            new,
+            is_of_table: false,
+            is_rule: false,
+            lost_names: BTreeSet::new(),
+            mode: RenameMode::References,
+            aliased_items: BTreeSet::new(),
+        }
     }
 
     /// The bound text. Afterwards the thread has the types of the new catalog.
@@ -69,7 +88,10 @@ impl<'a> Rewriter<'a> {
         sites.relations.iter().for_each(|name| _ = self.relation(name));
         sites.types.iter().for_each(|name| _ = self.type_name(name));
         sites.calls.iter().for_each(|location| _ = self.call(*location));
-        sites.columns.iter().for_each(|column| _ = self.column(column.location, sites));
+        self.range_items(sites);
+        sites.columns.iter().for_each(|column| _ = self.column_ref(column.location, sites));
+        self.references.fields.clone().into_iter().for_each(|field| _ = self.field(field, sites));
+        sites.arbiters.iter().for_each(|(table, location)| _ = self.arbiter(table, *location));
         sites.assignments.iter().for_each(|(table, location)| _ = self.assignment(table, *location));
         self.operators(sites);
         if self.references.has_caseless_text && !self.is_of_table {
@@ -81,7 +103,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Replaces the dotted name that begins at a token. `name` is the last part of the new one.
-    fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
+    pub(super) fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
         let last = self.source.name_end(first);
         if self.source.word(last) != name {
             self.lost_names.insert(self.source.word(last).to_owned());
@@ -172,100 +194,13 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// The names by which the text must say a column's relation and the column.
-    fn new_names(&self, column: &ColumnUse) -> (String, String) {
-        let relation = self.new.catalog().relation(column.relation);
-        let old = self.old.relation(column.relation);
-        let is_by_name = column.aliases.is_none() && old.is_some_and(|old| old.name == column.names.0);
-        let has_alias = usize::try_from(column.number).is_ok_and(|number| number <= column.aliases.unwrap_or(0));
-        let name = relation.filter(|_| !has_alias).and_then(|relation| relation.column(column.number));
-        (
-            relation.filter(|_| is_by_name).map_or(&column.names.0, |relation| &relation.name).clone(),
-            name.map_or(&column.names.1, |own| &own.name).clone(),
-        )
-    }
-
-    /// The names that a relation's columns have only in the new catalog.
-    fn added_names(&self, relation: u32) -> Vec<&str> {
-        let Some((old, new)) = self.old.relation(relation).zip(self.new.catalog().relation(relation)) else {
-            return Vec::new();
-        };
-        let added = new
-            .columns
-            .iter()
-            .enumerate()
-            .filter(|(at, new)| old.columns.get(*at).is_none_or(|old| old.name != new.name));
-        added.map(|(_, column)| column.name.as_str()).collect()
-    }
-
-    fn column(&mut self, location: i32, sites: &Sites) -> Option<()> {
-        let (source, first) = (&self.source, self.source.at(location)?);
-        let last = source.name_end(first);
-        let is_here = |own: usize| usize::try_from(location) == Ok(own);
-        if let Some((_, function)) = self.references.functions.iter().find(|(own, _)| is_here(*own) && last > first) {
-            // `t.f` means `f(t)`.
-            let (id, name) = (object_of(*function)?, &self.new.catalog().function(*function)?.name);
-            let call = format!("{}({}.*)", qualified(&aliases::schema(id), name), source.slice(first, last - 2));
-            return self.rename(first, name, &call);
-        }
-        let uses = &self.references.columns;
-        let is_equal = |own: &&ColumnUse| {
-            source.at(own.location).is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
-        };
-        let column = uses.iter().find(|own| is_here(own.location)).or_else(|| uses.iter().find(is_equal))?;
-        let ((relation, name), is_star) = (self.new_names(column), source.is(last, "*"));
-        if is_star && column.number != 0 {
-            let all = Vec::from_iter(uses.iter().filter(|own| own.location == column.location));
-            if all.iter().any(|own| !self.added_names(own.relation).is_empty()) {
-                let list = self.column_list(&all, sites.targets.iter().any(|(own, _)| *own == location));
-                return self.rename(first, "*", &list);
-            }
-        }
-        if column.number == 0 && !is_star {
-            return self.rename(first, &relation, &quoted(&relation));
-        }
-        let is_named = column.number > 0 && source.word(last) == column.names.1 && name != column.names.1;
-        let own = if is_named { quoted(&name) } else { source.slice(last, last).to_owned() };
-        let name = if is_named { name } else { source.word(last).to_owned() };
-        // A new column of any relation may take a name without a qualifier.
-        let is_contested = || {
-            self.references.addresses.iter().any(|used| {
-                used.column == 0 && used.oid != column.relation && self.added_names(used.oid).contains(&name.as_str())
-            })
-        };
-        let qualifier = match last - first {
-            _ if self.is_of_table && !is_star => None,
-            0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
-            0 => is_contested().then(|| quoted(&relation)),
-            2 if source.word(first) != column.names.0 || relation == column.names.0 => {
-                Some(source.slice(first, first).to_owned())
-            }
-            2 => Some(quoted(&relation)),
-            _ => {
-                Some(full_name(self.new.catalog(), self.new.catalog().relation(column.relation)?.namespace, &relation)?)
-            }
-        };
-        let written = qualifier.map_or_else(|| own.clone(), |qualifier| format!("{qualifier}.{own}"));
-        self.rename(first, &name, &written)
-    }
-
-    /// What `*` stood for.
-    fn column_list(&self, columns: &[&ColumnUse], is_result: bool) -> String {
-        let mut seen = BTreeSet::new();
-        let item = |column: &&ColumnUse| {
-            let (relation, name) = self.new_names(column);
-            let alias = (is_result && name != column.names.1).then(|| format!(" AS {}", quoted(&column.names.1)));
-            qualified(&relation, &name) + &alias.unwrap_or_default()
-        };
-        Vec::from_iter(columns.iter().map(item).filter(|item| seen.insert(item.clone()))).join(", ")
-    }
-
-    fn assignment(&mut self, table: &RangeVar, location: i32) -> Option<()> {
-        let (table, at) = (relation_oid(self.here, table)?, self.source.at(location)?);
-        let index = self.old.relation(table)?.columns.iter().position(|own| own.name == self.source.word(at))?;
-        let name = &self.new.catalog().relation(table)?.columns.get(index)?.name;
-        self.references.addresses.insert(Address { column: index as u32 + 1, ..Address::relation(table) });
-        (name != self.source.word(at)).then(|| self.source.replace(at, at, &quoted(name)))
+    /// Rewrites the name in the `ON CONSTRAINT name` at a location.
+    fn arbiter(&mut self, table: &RangeVar, location: i32) -> Option<()> {
+        let (table, at) = (relation_oid(self.here, table)?, self.source.at(location)? + 2);
+        let oid = self.old.constraints_of(table).find(|own| own.name == self.source.word(at))?.oid;
+        self.references.addresses.insert(Address::new(PG_CONSTRAINT, oid));
+        self.source.replace(at, at, &quoted(&self.new.catalog().constraint(oid)?.name));
+        Some(())
     }
 
     /// The textual form of [`mark_casts`](crate::extensions::base_type::mark_casts): rupg parses a stored query by itself.

@@ -2,7 +2,7 @@
 //!
 //! A bound rule names each user's function and operator by an alias schema. Any other that its text finds is hidden for another try.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rupg_analyze::{Product, Query};
 use rupg_catalog::{NewRule, Rule};
@@ -20,9 +20,11 @@ const MIN_OFFSET: usize = 1 << 16;
 pub(crate) struct BoundRules<'a> {
     statement: &'a str,
     /// The texts of their rules begin at `offset`, so that a location tells who wrote a name.
-    names: Names,
-    offset: usize,
-    facts: Facts,
+    pub(super) names: Names,
+    pub(super) offset: usize,
+    pub(super) facts: Facts,
+    /// The relation of each rule, by the location at which the rule's text begins.
+    pub(super) relations: BTreeMap<usize, u32>,
     /// The texts of all rules.
     texts: String,
 }
@@ -31,14 +33,16 @@ impl<'a> BoundRules<'a> {
     pub(crate) fn new(statement: &'a str, names: &Names, facts: &Facts) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
-        let has_candidates = catalog.functions().next().is_some() || catalog.operators().next().is_some();
-        for rule in catalog.rules().filter(|rule| has_candidates && catalog.view_of_rule(rule.oid).is_none()) {
+        let mut relations = BTreeMap::new();
+        for rule in catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none()) {
             let Rule { name, relation, event, instead, qualified, text, path, .. } = rule.clone();
+            let start = offset + texts.len();
+            relations.insert(start, relation);
             texts.extend([text.as_str(), "\n"]);
-            let moved = NewRule { name, relation, event, instead, qualified, text: " ".repeat(offset) + &text, path };
+            let moved = NewRule { name, relation, event, instead, qualified, text: " ".repeat(start) + &text, path };
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
-        Ok(BoundRules { statement, names, offset, facts: facts.clone().with_markers(&texts), texts })
+        Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
     }
 
     /// The statements that run in place of this one; `None` if no rule applies.

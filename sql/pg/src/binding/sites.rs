@@ -1,5 +1,7 @@
 //! The places of a parse tree that name something. PURE.
 
+use std::collections::BTreeMap;
+
 use rupg_sql::nodes::{ColumnRef, List, Node, RangeVar, SelectStmt, TypeName, WindowDef, WithClause};
 
 use crate::lists::children;
@@ -9,6 +11,12 @@ use crate::lists::children;
 pub(super) struct Sites {
     /// Relations, without the names of WITH queries.
     pub relations: Vec<RangeVar>,
+    /// Those of them that stand in a FROM clause.
+    pub from_tables: Vec<RangeVar>,
+    /// The table of the INSERT, UPDATE or DELETE in whose own clauses a column reference stands.
+    pub write_targets: BTreeMap<i32, RangeVar>,
+    /// `ON CONSTRAINT name`, with its table.
+    pub arbiters: Vec<(RangeVar, i32)>,
     pub types: Vec<TypeName>,
     pub calls: Vec<i32>,
     /// `OPERATOR(schema.name)`.
@@ -16,7 +24,7 @@ pub(super) struct Sites {
     pub columns: Vec<ColumnRef>,
     /// The columns that INSERT, SET and ON CONFLICT list, with their table.
     pub assignments: Vec<(RangeVar, i32)>,
-    /// Items of select lists without AS.
+    /// Items of select lists and RETURNING without AS.
     pub targets: Vec<(i32, Node)>,
     /// Casts of anything but a column or another cast, with the location of a constant operand.
     pub casts: Vec<(TypeName, Option<i32>)>,
@@ -25,6 +33,8 @@ pub(super) struct Sites {
     pub has_subquery: bool,
     /// The WITH queries in scope.
     queries: Vec<String>,
+    /// The table of the write whose own clauses are being visited.
+    target: Option<Box<RangeVar>>,
 }
 
 impl Sites {
@@ -41,12 +51,21 @@ impl Sites {
     /// Takes the parts that it has visited out of the tree, so that [`children`] gives only the rest.
     fn node(&mut self, node: &mut Node) {
         let (outer, mut rest) = (self.queries.len(), Vec::new());
+        let target = match &*node {
+            Node::InsertStmt(insert) => insert.relation.clone(),
+            Node::UpdateStmt(update) => update.relation.clone(),
+            Node::DeleteStmt(delete) => delete.relation.clone(),
+            Node::SelectStmt(_) | Node::JoinExpr(_) | Node::RangeFunction(_) => None,
+            _ => self.target.clone(),
+        };
+        let outer_target = std::mem::replace(&mut self.target, target);
         self.expression(node);
         self.query(node);
         self.definition(node);
         children(node, &mut rest);
         rest.into_iter().for_each(|inner| self.node(inner));
         self.queries.truncate(outer);
+        self.target = outer_target;
     }
 
     fn type_name(&mut self, name: Option<&TypeName>) {
@@ -59,7 +78,10 @@ impl Sites {
 
     fn expression(&mut self, node: &mut Node) {
         match node {
-            Node::ColumnRef(column) => self.columns.push(ColumnRef::clone(column)),
+            Node::ColumnRef(column) => {
+                self.write_targets.extend(self.target.as_deref().map(|table| (column.location, table.clone())));
+                self.columns.push(ColumnRef::clone(column));
+            }
             Node::SQLValueFunction(keyword) => self.keywords.push(keyword.location),
             Node::A_Expr(operation) if operation.name.len() > 1 => self.operators.push(operation.location),
             Node::SubLink(link) => {
@@ -111,7 +133,11 @@ impl Sites {
         for operand in [select.larg.take(), select.rarg.take()].into_iter().flatten() {
             self.node(&mut Node::SelectStmt(operand));
         }
-        self.targets.extend(select.targetList.iter().flatten().filter_map(|target| match target {
+        self.results(&select.targetList);
+    }
+
+    fn results(&mut self, list: &List) {
+        self.targets.extend(list.iter().flatten().filter_map(|target| match target {
             Node::ResTarget(target) if target.name.is_none() => Some((target.location, target.val.clone()?)),
             _ => None,
         }));
@@ -131,7 +157,10 @@ impl Sites {
         match node {
             Node::RangeVar(relation) => {
                 let is_query = self.queries.iter().any(|name| Some(name.as_str()) == relation.relname.as_deref());
-                self.relations.extend((relation.schemaname.is_some() || !is_query).then(|| RangeVar::clone(relation)));
+                if relation.schemaname.is_some() || !is_query {
+                    self.relations.push(RangeVar::clone(relation));
+                    self.from_tables.push(RangeVar::clone(relation));
+                }
             }
             Node::RangeFunction(function) => self.nodes(&mut function.coldeflist),
             Node::RangeTableSample(sample) => {
@@ -140,19 +169,24 @@ impl Sites {
             Node::SelectStmt(select) => self.select(select),
             Node::InsertStmt(insert) => {
                 self.with(insert.withClause.take());
+                insert.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
                 self.written(insert.relation.as_deref(), &insert.cols);
                 let Some(conflict) = &mut insert.onConflictClause else { return };
                 self.written(insert.relation.as_deref(), &conflict.targetList);
                 let Some(arbiter) = &mut conflict.infer else { return };
                 self.written(insert.relation.as_deref(), &arbiter.indexElems);
+                let by_name = insert.relation.as_deref().filter(|_| arbiter.conname.is_some());
+                self.arbiters.extend(by_name.map(|table| (table.clone(), arbiter.location)));
                 self.nodes(arbiter.indexElems.iter_mut().chain([&mut arbiter.whereClause]));
             }
             Node::UpdateStmt(update) => {
                 self.with(update.withClause.take());
+                update.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
                 self.written(update.relation.as_deref(), &update.targetList);
             }
             Node::DeleteStmt(delete) => {
                 self.with(delete.withClause.take());
+                delete.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
                 self.relations.extend(delete.relation.as_deref().cloned());
             }
             Node::MergeStmt(merge) => {

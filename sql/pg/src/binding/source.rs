@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use rupg_common::{Error, Result};
 use rupg_sql::{
-    Lexer,
+    Tokens,
     nodes::{Equal, Node},
     token,
 };
@@ -42,7 +42,7 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(super) fn new(text: &'a str) -> Result<Self> {
-        let (mut lexer, mut tokens) = (Lexer::new(text), Vec::new());
+        let (mut lexer, mut tokens) = (Tokens::new(text), Vec::new());
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
             let word = token.text().map_or_else(|| text[token.start..token.end].to_ascii_lowercase(), str::to_owned);
             tokens.push(Token { bytes: token.start..token.end, kind: token.kind, word });

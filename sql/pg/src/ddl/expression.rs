@@ -83,7 +83,7 @@ fn sequence_of(call: &FuncCall) -> Option<String> {
 fn string_constant(node: &Node) -> Option<String> {
     match node {
         Node::A_Const(constant) if let Some(Node::String(text)) = &constant.val => Some(text.to_string()),
-        Node::TypeCast(cast) if matches!(&*name_of(&cast.typeName.as_ref()?.names).1, "regclass" | "text") => {
+        Node::TypeCast(cast) if name_of(&cast.typeName.as_ref()?.names).1 == "regclass" => {
             string_constant(cast.arg.as_ref()?)
         }
         _ => None,

@@ -1,0 +1,128 @@
+//! The columns of a query's FROM items: where each comes from, and by which names the query knows it. PURE.
+
+use rupg_analyze::{Expr, ExprKind, FromItem, Join, Query, Relation, Var};
+use rupg_catalog::Catalog;
+
+/// A column of a table, a view or a composite type: `pg_class.oid` and `attnum`. The oid is 0 for a computed column.
+pub(super) type Origin = (u32, i16);
+
+/// A position in the column list of a FROM item.
+pub(super) enum Slot {
+    Column(String, Origin),
+    /// The place where the new columns of this relation appear.
+    End(u32),
+}
+
+/// One way to name a column.
+#[derive(Clone, Default)]
+pub(super) struct ColumnName {
+    /// Empty for a merged column of a join without an alias.
+    pub qualifier: String,
+    pub column: String,
+    /// The qualifier is the name of the column's table, and no alias.
+    pub is_table_name: bool,
+    /// The column's name comes from a list of aliases.
+    pub is_alias: bool,
+}
+
+/// A table, a function or a join in FROM.
+pub(super) struct RangeItem {
+    /// The alias, or the name of the table or the function.
+    pub name: String,
+    /// The column aliases; `None` without an alias.
+    pub aliases: Option<Vec<String>>,
+    pub slots: Vec<Slot>,
+}
+
+/// The relation whose rows have this type.
+pub(super) fn relation_of_type(catalog: &Catalog, row_type: u32) -> Option<&rupg_catalog::Relation> {
+    catalog.relation(catalog.type_by_oid(row_type)?.relation)
+}
+
+/// The origin of column `number` of a relation. The columns of a function come from its result type.
+pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Origin {
+    let of_function = || {
+        let (calls, index) = (&relation.function.as_ref()?.calls, usize::try_from(number - 1).ok()?);
+        let mut types = calls.iter().flat_map(|(call, width)| std::iter::repeat_n(call.ty, *width));
+        let row = relation_of_type(catalog, types.nth(index)?)?;
+        Some((row.oid, row.column_number(&relation.columns.get(index)?.name)?))
+    };
+    of_function().unwrap_or((relation.oid, number))
+}
+
+/// The name of column `number` in its own relation. A whole row and a system column have an empty one.
+pub(super) fn own_name(relation: &Relation, number: i16) -> ColumnName {
+    let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
+    let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
+    ColumnName {
+        qualifier: relation.name.clone(),
+        column: alias.or(relation.columns.get(index).map(|column| &column.name)).cloned().unwrap_or_default(),
+        is_table_name: relation.oid != 0 && relation.alias.is_none(),
+        is_alias: alias.is_some(),
+    }
+}
+
+/// The joins of a query, each after those inside of it.
+pub(super) fn joins(query: &Query) -> Vec<&Join> {
+    let (mut next, mut found) = (Vec::from_iter(&query.from), Vec::new());
+    while let Some(item) = next.pop() {
+        if let FromItem::Join(join) = item {
+            next.extend([&join.left, &join.right]);
+            found.push(&**join);
+        }
+    }
+    found.reverse();
+    found
+}
+
+/// Appends the names that joins give to a column or to a merged column, from the innermost join outwards.
+pub(super) fn add_join_names(query: &Query, expr: &Expr, names: &mut Vec<ColumnName>) {
+    let is_same = |value: &Expr| match &expr.kind {
+        ExprKind::Var(var) => value.kind == ExprKind::Var(Var { levels_up: 0, ..*var }),
+        merged => value.kind == *merged,
+    };
+    for join in joins(query) {
+        if (join.alias.is_some() || names.is_empty())
+            && let Some(at) = join.columns.iter().position(|(_, value)| is_same(value))
+        {
+            let is_alias = at < join.aliases.len() || names.last().is_some_and(|inner| inner.is_alias);
+            let qualifier = join.alias.clone().or_else(|| join.using_alias.clone()).unwrap_or_default();
+            names.push(ColumnName { qualifier, column: join.columns[at].0.clone(), is_table_name: false, is_alias });
+        }
+    }
+}
+
+pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<Slot> {
+    let mut slots = Vec::new();
+    for number in (1..i16::MAX).take(relation.columns.len()) {
+        let [own, next] = [number, number + 1].map(|number| origin(catalog, relation, number));
+        slots.push(Slot::Column(own_name(relation, number).column, own));
+        if usize::try_from(number) == Ok(relation.columns.len()) || next.0 != own.0 || next.1 <= own.1 {
+            slots.push(Slot::End(own.0));
+        }
+    }
+    slots
+}
+
+/// The merged columns come first, then the other columns of each side.
+pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<Slot> {
+    let mut names = join.columns.iter().map(|(name, _)| name.clone());
+    let mut slots = Vec::from_iter(names.by_ref().take(join.using.len()).map(|name| Slot::Column(name, (0, 0))));
+    let (left, right): (Vec<usize>, Vec<usize>) = join.sources.iter().take(join.using.len()).copied().unzip();
+    for (side, merged) in [(&join.left, left), (&join.right, right)] {
+        let inner = match side {
+            FromItem::Relation(at) => relation_slots(catalog, &query.relations[*at]),
+            FromItem::Join(inner) => join_slots(catalog, query, inner),
+        };
+        let mut number = 0_usize;
+        for slot in inner {
+            number += usize::from(matches!(slot, Slot::Column(..)));
+            match slot {
+                Slot::Column(..) if merged.contains(&number) => {}
+                Slot::Column(_, origin) => slots.push(Slot::Column(names.next().unwrap_or_default(), origin)),
+                end => slots.push(end),
+            }
+        }
+    }
+    slots
+}

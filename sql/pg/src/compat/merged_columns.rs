@@ -1,0 +1,38 @@
+//! rupg's deparser numbers equal USING columns of two full joins, but writes the references to them without the number.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rupg_analyze::{FromItem, Query};
+
+use crate::walk::visit_mut;
+
+/// Gives such columns their numbers before a query is deparsed.
+pub(crate) fn make_unique(query: &mut Query) {
+    visit_mut(query, &mut |query| {
+        if query.from.iter().any(has_computed_column) {
+            let mut taken = BTreeSet::new();
+            query.from.iter_mut().for_each(|item| number(item, BTreeMap::new(), &mut taken));
+        }
+    });
+}
+
+fn has_computed_column(item: &FromItem) -> bool {
+    let FromItem::Join(join) = item else { return false };
+    (join.alias.is_none() && !join.plain_using) || has_computed_column(&join.left) || has_computed_column(&join.right)
+}
+
+/// `outer` has the old and the new names of the columns that the joins around `item` merge.
+fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut BTreeSet<String>) {
+    let FromItem::Join(join) = item else { return };
+    if join.alias.is_some() {
+        return;
+    }
+    for name in &mut join.using {
+        let old = name.clone();
+        let mut names = std::iter::once(old.clone()).chain((1..usize::MAX).map(|number| format!("{old}_{number}")));
+        let free = || names.find(|new| taken.insert(new.clone())).unwrap_or_default();
+        name.clone_from(outer.entry(old.clone()).or_insert_with(free));
+    }
+    number(&mut join.left, outer.clone(), taken);
+    number(&mut join.right, outer, taken);
+}

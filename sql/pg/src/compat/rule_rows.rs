@@ -1,0 +1,62 @@
+//! rupg computes the whole row NEW once for a rule's action. PostgreSQL computes a column wherever the action reads it, and nowhere else.
+
+use rupg_analyze::{Expr, ExprKind, Query, Relation};
+use rupg_types::Value;
+
+use crate::walk::visit_mut;
+
+/// The name of the subquery that gives NEW and OLD.
+pub(crate) const NAME: &str = "*rule*";
+
+/// The relation is that subquery. It holds the statement that has fired the rule.
+pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
+    relation.name == NAME && relation.oid == 0 && relation.alias.is_none() && relation.cte.is_none()
+}
+
+/// Corrects an analysed action.
+pub(crate) fn compute_where_read(action: &mut Query) {
+    visit_mut(action, &mut |query| {
+        let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
+        // The rows of INSERT have an outer query for generated columns. UPDATE and DELETE read their table.
+        let of_insert = |query: &mut Query| {
+            if let Some(rows) = query.relations[at].subquery.as_deref_mut()
+                && rows.relations.first().is_some_and(|first| first.oid == 0)
+            {
+                pull_up(rows, 0);
+            }
+        };
+        of_insert(query);
+        pull_up(query, at);
+        of_insert(query);
+    });
+}
+
+/// Moves the calls of subquery `at` that depend on no row, such as defaults, to their readers. Columns without readers become NULL.
+fn pull_up(query: &mut Query, at: usize) {
+    let Some(mut rows) = query.relations[at].subquery.take() else { return };
+    let is_movable = |value: &Expr| {
+        let input =
+            value.find(0, &mut |part, _| matches!(part.kind, ExprKind::Var(_) | ExprKind::SubLink(_)).then_some(()));
+        input.is_none() && value.first_set_call().is_none()
+    };
+    let mut is_read = vec![false; rows.targets.len()];
+    query.each_expr_mut(0, &mut |expr, depth| {
+        expr.each_mut(depth, &mut |expr, depth| {
+            let ExprKind::Var(var) = expr.kind else { return false };
+            if (var.relation, var.levels_up) == (at, depth) {
+                match usize::try_from(var.attnum - 1).ok().filter(|column| *column < is_read.len()) {
+                    Some(column) if is_movable(&rows.targets[column].expr) => *expr = rows.targets[column].expr.clone(),
+                    Some(column) => is_read[column] = true,
+                    None => is_read.fill(true),
+                }
+            }
+            true
+        });
+    });
+    for (target, is_read) in rows.targets.iter_mut().zip(is_read) {
+        if !is_read && target.expr.first_set_call().is_none() {
+            target.expr.kind = ExprKind::Const(Value::Null);
+        }
+    }
+    query.relations[at].subquery = Some(rows);
+}
