@@ -120,13 +120,26 @@ pub struct Group {
 const GROUP_IDS: u32 = 32;
 
 /// Groups for objects or tables, whose ids ascend. A new object changes only one group. Operators name each other, and stay together.
+///
+/// An object that cannot be made is in no group, so that the system tables still list the others.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
     let place = |id: u32| match snapshot.object(id) {
         Some(object) if object.kind == ObjectKind::Operator => 0,
         Some(_) => id / GROUP_IDS,
         None => id / (GROUP_IDS * GROUP_IDS),
     };
-    Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(|ids| group(ids.to_vec(), snapshot)).collect()
+    let mut groups = Vec::new();
+    for ids in Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)) {
+        match group(ids.to_vec(), snapshot) {
+            Ok(whole) => groups.push(whole),
+            Err(error) if error.sqlstate == crate::error::SqlState::QUERY_CANCELED => return Err(error),
+            Err(error) => {
+                tracing::warn!(%error, "a stored object cannot be made");
+                groups.extend(ids.iter().filter_map(|id| group(vec![*id], snapshot).ok()));
+            }
+        }
+    }
+    Ok(groups)
 }
 
 fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {

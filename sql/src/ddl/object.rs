@@ -230,7 +230,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     }
     let objects: Vec<&Object> =
         changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
-    if objects.is_empty() || names::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
+    let groups = names::groups(objects.iter().map(|object| object.id), catalog)?;
+    if groups.iter().map(|group| group.ids.len()).sum::<usize>() == objects.len() {
         return Ok(());
     }
     objects.into_iter().try_for_each(|object| {

@@ -8,6 +8,7 @@ use catalog::{
     names,
     system::table::SystemTable,
     table_locks::Mode,
+    types::FormatSettings,
 };
 use futures::future::BoxFuture;
 use pg::call_scope::SharedSnapshot;
