@@ -4,8 +4,9 @@ use std::fmt::{self, Write};
 
 use super::{
     Fact,
+    refusal::missing_feature,
     server::{Event, INSPECTOR, Trace},
-    step::{Isolation, block_of},
+    step::{Action, Isolation, block_of},
 };
 use crate::diff::answer::Answer;
 
@@ -41,8 +42,8 @@ impl fmt::Display for Symptom {
 pub enum Verdict {
     /// The runs agree to their end.
     Equal,
-    /// The runs part at a point where both are right, for this reason.
-    Unspecified(&'static str),
+    /// The runs part at a point where both are right, for this reason. The step of this position is the cause.
+    Unspecified(&'static str, usize),
     /// FlareDB is wrong at the step of this position.
     Different(Symptom, usize),
 }
@@ -50,21 +51,21 @@ pub enum Verdict {
 /// Beginnings of the SQLSTATEs that a single row can cause. With several such rows, any of their errors may come first.
 const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "40001", "55P03"];
 /// Beginnings of the SQLSTATEs that a statement can have before it reads a row. Their order is open too.
-const STATEMENT_ERRORS: [&str; 6] = ["42", "0A", "2B", "3F", "55", "25006"];
+const STATEMENT_ERRORS: [&str; 5] = ["42", "2B", "3F", "55", "25006"];
 
 fn is_in(group: &[&str], state: &str) -> bool {
     group.iter().any(|prefix| state.starts_with(prefix))
 }
 
+/// Whether two answers are equal, or are errors of which either may come first. `None` is a wait.
+pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
+    let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
+    let both_in = |group: &[&str]| (a == "0A000" || is_in(group, a)) && is_in(group, b);
+    a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
+}
+
 fn agree(theirs: &Event, ours: &Event) -> bool {
-    theirs.step == ours.step
-        && match (&theirs.answer, &ours.answer) {
-            (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) => {
-                let both_in = |group| is_in(group, a) && is_in(group, b);
-                a == b || a == "0A000" || b == "0A000" || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
-            }
-            (a, b) => a == b,
-        }
+    theirs.step == ours.step && answers_agree(theirs.answer.as_ref(), ours.answer.as_ref())
 }
 
 /// The number of events on which two runs agree from their start.
@@ -107,7 +108,13 @@ impl Comparison {
             Some(_) => SUCCESS,
         });
         if let Some(reason) = self.unspecified(at, step, outcomes) {
-            return Verdict::Unspecified(reason);
+            return Verdict::Unspecified(reason, step);
+        }
+        if let Some(second) = (0..=at).find_map(|events| self.waiters(events).get(1).copied()) {
+            return Verdict::Unspecified("the order of two waiting sessions", second);
+        }
+        if let Some(begin) = self.serializable_conflict(at, step, outcomes) {
+            return Verdict::Unspecified("which serializable transactions conflict", begin);
         }
         let symptom = match outcomes {
             [SUCCESS, SUCCESS] if self.flaredb.steps[step].session == INSPECTOR => Symptom::Contents,
@@ -130,11 +137,11 @@ impl Comparison {
     fn unspecified(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<&'static str> {
         let steps = &self.flaredb.steps;
         let errors = [&self.postgres, &self.flaredb].map(|trace| trace.error(step));
-        if errors[1] == Some("0A000") {
+        if missing_feature(self.flaredb.answer(step)).is_some() && self.flaredb.has_waited(step) {
             return Some("a refusal after a wait");
         }
-        if outcomes[0] == "40P01" || (0..=at).any(|events| self.waiters(events).len() > 1) {
-            return Some("the victim of a deadlock, or the order of two waiting sessions");
+        if outcomes[0] == "40P01" {
+            return Some("the victim of a deadlock");
         }
         let skips = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::SkipsLocked(_)));
         let meets_lock = skips || outcomes.iter().any(|outcome| LOCK_CONFLICTS.contains(outcome));
@@ -150,15 +157,21 @@ impl Comparison {
             [state, SUCCESS] => self.flaredb.error(step + 1) == Some(state),
             _ => false,
         };
-        if is_definition && fails_next {
-            return Some("whether PREPARE or EXECUTE rejects a statement");
-        }
+        (is_definition && fails_next).then_some("whether PREPARE or EXECUTE rejects a statement")
+    }
+
+    /// The BEGIN of a serializable block that fails on one server only, after another session has ended a transaction.
+    fn serializable_conflict(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<usize> {
+        let steps = &self.flaredb.steps;
         let (begin, level) = block_of(steps, step)?;
-        let since_begin = self.flaredb.events[..at].iter().skip_while(|event| event.step != begin);
-        let mut others =
-            since_begin.map(|event| &steps[event.step]).filter(|other| other.session != steps[step].session);
-        (level == Isolation::Serializable && outcomes.contains(&"40001") && others.next().is_some())
-            .then_some("when a serializable conflict is reported")
+        let since_begin = self.flaredb.events[..at].iter().map(|event| event.step).skip_while(|&other| other != begin);
+        let mut others = since_begin.filter(|&other| steps[other].session != steps[step].session);
+        let has_commit = others.any(|other| match steps[other].action {
+            Action::Commit => true,
+            Action::Begin(_) => false,
+            _ => block_of(steps, other).is_none(),
+        });
+        (level == Isolation::Serializable && outcomes.contains(&"40001") && has_commit).then_some(begin)
     }
 
     /// The program as a script, with waits, errors and the answers that differ as comments.

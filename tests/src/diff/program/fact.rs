@@ -63,8 +63,12 @@ pub enum Fact {
     ForeignKey(TableId, TableId),
     /// A trigger FOR EACH STATEMENT, or one with transition tables.
     StatementTrigger,
-    /// A trigger function that is declared STABLE.
-    StableTrigger,
+    /// A function that is declared STABLE.
+    StableFunction,
+    /// Calls a function whose result counts its calls.
+    DrawsNumber,
+    /// The RETURNING list of a statement.
+    Returning,
     /// Records `current_user` or `pg_trigger_depth()`.
     RecordsCaller,
     /// Alters, indexes or truncates a table.

@@ -32,25 +32,26 @@ const RULES: &[(&str, Rule)] = &[
     ("restart_after_wait", restart_after_wait),
 ];
 
-/// The first of the `listed` kinds that explains a difference. Internal errors and corruption are never known.
-pub fn kind(comparison: &Comparison, listed: &[String]) -> Option<&'static str> {
-    if matches!(comparison.verdict(), Verdict::Different(Symptom::Internal | Symptom::Corruption, _)) {
-        return None;
+/// The `listed` kinds that explain a difference, each with the position of its statement.
+///
+/// Internal errors, corruption and refusals are never known. `agrees_after_restart` is the result of the tester's method of that name.
+pub fn causes(comparison: &Comparison, listed: &[String], agrees_after_restart: bool) -> Vec<(&'static str, usize)> {
+    match comparison.verdict() {
+        Verdict::Different(Symptom::Internal | Symptom::Corruption, _) => return Vec::new(),
+        Verdict::Different(Symptom::Outcome(_, ours), _) if ours == "0A000" => return Vec::new(),
+        _ => {}
     }
     let steps = &comparison.flaredb.steps;
-
-    let statements: Vec<Statement> =
-        (0..steps.len()).filter(|&at| !is_definition(&steps[at])).map(|at| Statement::new(comparison, at)).collect();
-    let applies = |rule: Rule| statements.iter().any(|statement| (0..TABLES_MAX).any(|table| rule(statement, table)));
-    RULES
-        .iter()
-        .copied()
-        .find(|(name, rule)| listed.iter().any(|kind| kind == name) && applies(*rule))
-        .map(|(name, _)| name)
-}
-
-fn is_definition(step: &Step) -> bool {
-    step.tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)))
+    let mut causes = Vec::new();
+    for at in (0..steps.len()).rev().filter(|&at| !steps[at].is_definition()) {
+        let statement = Statement { agrees_after_restart, ..Statement::new(comparison, at) };
+        for &(name, rule) in RULES {
+            if listed.iter().any(|kind| kind == name) && (0..TABLES_MAX).any(|table| rule(&statement, table)) {
+                causes.push((name, at));
+            }
+        }
+    }
+    causes
 }
 
 struct Statement<'a> {
@@ -63,6 +64,8 @@ struct Statement<'a> {
     concurrent: Vec<&'a Fact>,
     /// Whether it has waited on both servers at READ COMMITTED.
     has_waited: bool,
+    /// Whether PostgreSQL gives FlareDB's answers if waiting statements start only after their waits.
+    agrees_after_restart: bool,
 }
 
 impl<'a> Statement<'a> {
@@ -77,6 +80,7 @@ impl<'a> Statement<'a> {
             facts: expand(steps, steps[at].tree.facts()),
             concurrent: expand(steps, others.flat_map(|step| step.tree.facts()).collect()),
             has_waited: is_read_committed && comparison.postgres.has_waited(at) && comparison.flaredb.has_waited(at),
+            agrees_after_restart: false,
         }
     }
 
@@ -115,6 +119,11 @@ impl<'a> Statement<'a> {
             Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
             _ => None,
         }
+    }
+
+    /// Whether all statements have the same answers, and only tables differ.
+    fn differs_in_contents(&self) -> bool {
+        matches!(self.comparison.verdict(), Verdict::Different(Symptom::Contents, _))
     }
 
     /// The position of BEGIN and the level, in a block that keeps one snapshot.
@@ -158,28 +167,31 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
 }
 
 fn row_written_twice(statement: &Statement, table: TableId) -> bool {
-    let meets_again = statement.has(Fact::OnConflict(table))
-        && statement.comparison.flaredb.error(statement.position) == Some("21000")
-        && statement.comparison.postgres.error(statement.position).is_none();
-    meets_again || statement.has(Fact::WritingWith(table)) && statement.changes(table) > 1
+    statement.has(Fact::OnConflict(table)) && statement.outcomes().is_some_and(|(_, ours)| ours == "21000")
 }
 
-/// The order shows where two parts write one table, or where a function or trigger looks at a part's table.
+/// Parts do not see each other's rows. So their order shows only through unique keys, foreign keys, functions and triggers.
 fn with_part_order(statement: &Statement, table: TableId) -> bool {
-    let is_observed = statement.with_attachments().contains(&&Fact::Observes(table));
-    let parts: usize = (0..TABLES_MAX).map(|table| statement.writes(table)).sum();
-    statement.has(Fact::WritingWith(table)) && (statement.writes(table) > 1 || is_observed && parts > 1)
+    let fails_with = |state: &str| statement.outcomes().is_some_and(|(theirs, ours)| theirs == state || ours == state);
+    let meets_key = statement.writes(table) > 1 && (fails_with("23505") || statement.has(Fact::OnConflict(table)));
+    let written = || (0..TABLES_MAX).filter(|&other| statement.writes(other) > 0);
+    let meets_reference = written().any(|parent| {
+        statement.changes(parent) > 0 && statement.children(parent).into_iter().any(|child| statement.writes(child) > 0)
+    });
+    let is_observed = written().any(|other| statement.with_attachments().contains(&&Fact::Observes(other)));
+    let parts: usize = written().map(|other| statement.writes(other)).sum();
+    statement.has(Fact::WritingWith(table)) && parts > 1 && (meets_key || meets_reference || is_observed)
 }
 
 fn select_into_locks_all(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::Locks(table)) && statement.has(Fact::FirstRowOnly)
+    statement.has(Fact::Locks(table)) && statement.has(Fact::FirstRowOnly) && !statement.concurrent.is_empty()
 }
 
 /// The session runs PL/pgSQL before and after a name or a literal gets another meaning.
 fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
     let Statement { comparison, steps, position, .. } = *statement;
     let runs_plpgsql = |at: usize| {
-        let is_own = steps[at].session == steps[position].session && !is_definition(&steps[at]);
+        let is_own = steps[at].session == steps[position].session && !steps[at].is_definition();
         is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
     };
     let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&Fact::ChangesResolution));
@@ -187,23 +199,29 @@ fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
 }
 
 fn skip_locked_hides_rows(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::SkipsLocked(table)) && statement.count(Fact::Reads(table)) + statement.changes(table) > 1
+    !statement.concurrent.is_empty()
+        && statement.has(Fact::SkipsLocked(table))
+        && statement.count(Fact::Reads(table)) + statement.changes(table) > 1
 }
 
 fn function_visibility(statement: &Statement, table: TableId) -> bool {
     let triggers = statement.attachments(table);
-
-    let trigger_observes = triggers.contains(&&Fact::StableTrigger) && triggers.contains(&&Fact::Observes(table));
-    statement.writes(table) > 0 && (statement.has(Fact::Observes(table)) || trigger_observes)
+    let function_observes = statement.has(Fact::Observes(table)) && !statement.has(Fact::StableFunction);
+    let trigger_observes = triggers.contains(&&Fact::StableFunction) && triggers.contains(&&Fact::Observes(table));
+    statement.writes(table) > 0 && (function_observes || trigger_observes)
 }
 
 fn function_call_count(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::Reads(table)) && statement.has(Fact::SideEffect) && statement.has(Fact::FirstRowOnly)
+    let stops_early = statement.has(Fact::Reads(table)) && statement.has(Fact::FirstRowOnly);
+    let alternates = statement.has(Fact::Returning) && statement.count(Fact::DrawsNumber) > 1;
+    alternates || stops_early && statement.has(Fact::SideEffect) && statement.differs_in_contents()
 }
 
 fn cascade_triggers(statement: &Statement, parent: TableId) -> bool {
     let mut triggers = statement.children(parent).into_iter().flat_map(|child| statement.attachments(child));
-    statement.changes(parent) > 0 && triggers.any(|fact| matches!(fact, Fact::StatementTrigger | Fact::RecordsCaller))
+    statement.differs_in_contents()
+        && statement.changes(parent) > 0
+        && triggers.any(|fact| matches!(fact, Fact::StatementTrigger | Fact::RecordsCaller))
 }
 
 fn row_identity(statement: &Statement, table: TableId) -> bool {
@@ -212,7 +230,7 @@ fn row_identity(statement: &Statement, table: TableId) -> bool {
         [Command::Delete, Command::Insert].into_iter().all(|command| is_concurrent(Fact::Writes(table, command)));
     let is_moved =
         statement.is_partitioned(table) && statement.comparison.postgres.error(statement.position) == Some("40001");
-    statement.has_waited && (is_replaced || is_moved)
+    statement.has_waited && (is_replaced && statement.agrees_after_restart || is_moved)
 }
 
 /// Only FlareDB has a lock conflict, between a statement with a function or trigger and another session's strong table lock.
@@ -282,9 +300,10 @@ fn checks_around_wait(statement: &Statement, table: TableId) -> bool {
 }
 
 /// A second run shows through its side effects, or through rows that another session has written meanwhile.
+/// In the second case PostgreSQL must confirm the answers, so a lost update is not of this kind.
 fn restart_after_wait(statement: &Statement, table: TableId) -> bool {
     let scans =
         statement.has(Fact::Reads(table)) || statement.changes(table) > statement.count(Fact::OnConflict(table));
     let is_written = statement.concurrent.iter().any(|fact| matches!(fact, Fact::Writes(id, _) if *id == table));
-    statement.has_waited && (statement.has(Fact::SideEffect) || scans && is_written)
+    statement.has_waited && (statement.has(Fact::SideEffect) || scans && is_written && statement.agrees_after_restart)
 }

@@ -13,14 +13,15 @@
 //!
 //! What SQL leaves open is no difference. Rows are compared as multisets. Where an outcome could depend on the order in which a
 //! statement visits rows, PostgreSQL runs the program again with other plans and physical orders. `compare` has the other rules.
-//! The summary counts the programs whose comparison ended early for such a reason.
+//! After such a point, or a difference of a known kind, the program runs again without the step that caused it, so it hides nothing else.
 //!
-//! A statement that FlareDB refuses with 0A000 is counted. PostgreSQL gets a failing statement in its place, and the comparison goes on.
+//! A statement that needs a missing feature (`refusal`) is counted. PostgreSQL gets a failing one in its place, and the comparison goes on.
 
 mod compare;
 mod fact;
 mod generate;
 mod known;
+mod refusal;
 mod run;
 mod server;
 mod session;

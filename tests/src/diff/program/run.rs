@@ -10,19 +10,18 @@ use super::{
     compare::{Comparison, Verdict, common_prefix},
     generate::generate,
     known,
+    refusal::missing_feature,
     server::ROLES,
     shrink::Shrinker,
-    step,
+    step::{self, Action, Isolation, Step},
     tester::Tester,
 };
-use crate::{
-    diff::answer::{Answer, outline},
-    known_failures,
-    postgres::Postgres,
-};
+use crate::{diff::answer::Answer, known_failures, postgres::Postgres};
 
 /// Seeds that the summary names for each of its lines.
 const SEEDS_SHOWN: usize = 5;
+/// Runs of one program at most, each without a further step that is left open or of a known kind.
+const ROUNDS_MAX: usize = 5;
 
 /// How programs are run.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +30,7 @@ pub struct Options {
     pub workers: usize,
     /// Whether each program ends with `flaredb.check_table`.
     pub checks_integrity: bool,
-    /// Whether the scripts of known kinds are shrunk fully and printed too.
+    /// Whether the scripts of known kinds, and of what is left open, are printed too.
     pub shows_known: bool,
 }
 
@@ -64,10 +63,12 @@ impl Summary {
         for event in &flaredb.events[..common_prefix(postgres, flaredb)] {
             self.statements += usize::from(event.answer.is_some());
             self.waits += usize::from(event.answer.is_none());
-            if let Some(Answer::Refused(state, message)) = &event.answer {
+            if let Some(Answer::Refused(state, _)) = &event.answer {
                 self.errors += 1;
-                if state == "0A000" && postgres.error(event.step) != Some("0A000") {
-                    self.note(format!("refused: {}", outline(message)), seed);
+                if let Some(feature) = missing_feature(event.answer.as_ref()) {
+                    self.note(format!("refused: {feature}"), seed);
+                } else if let Some(theirs) = postgres.error(event.step).filter(|theirs| *theirs != state.as_str()) {
+                    self.note(format!("both fail: {state} instead of {theirs}"), seed);
                 }
             }
         }
@@ -116,7 +117,7 @@ pub async fn compare_programs(
     let next_seed = || seeds.lock().next();
     let (postgres, shared, next_seed) = (&postgres, &run, &next_seed);
     let work = |worker| async move {
-        let mut tester = Tester::new(postgres, worker, options.checks_integrity).await?;
+        let mut tester = Tester::new(postgres, worker).await?;
         while let Some(seed) = next_seed() {
             shared.summary.lock().programs += 1;
             if let Err(error) = shared.examine(&mut tester, seed).await {
@@ -132,41 +133,81 @@ pub async fn compare_programs(
 impl Run<'_> {
     async fn examine(&self, tester: &mut Tester, seed: u64) -> Result<()> {
         let mut program = generate(seed);
-        let reference = tester.reference(&program).await?;
-        let mut comparison = tester.compare(&program, reference).await?;
-        self.summary.lock().count(&comparison, seed);
-        let mut verdict = tester.verdict(&program, &comparison).await?;
-        if matches!(verdict, Verdict::Different(..)) {
+        for round in 0..ROUNDS_MAX {
             let reference = tester.reference(&program).await?;
-            if tester.compare(&program, reference).await?.verdict() != verdict {
-                (self.found)(&format!("-- does not repeat: {}\n{}", command(seed), comparison.script()));
+            let comparison = tester.compare(&program, reference, self.options.checks_integrity).await?;
+            let verdict = tester.verdict(&program, &comparison).await?;
+            if round == 0 {
                 let mut summary = self.summary.lock();
-                summary.note("FAILED once: a difference that does not repeat".to_owned(), seed);
-                summary.races += 1;
-                return Ok(());
+                summary.count(&comparison, seed);
+                summary.equal += usize::from(verdict == Verdict::Equal);
             }
-            let mut shrinker = Shrinker::new(tester, program, comparison);
-            shrinker.isolate().await?;
-            if self.options.shows_known || known::kind(&shrinker.comparison, &self.known_kinds).is_none() {
-                shrinker.simplify().await?;
-            }
-            (program, comparison) = (shrinker.program, shrinker.comparison);
-            verdict = tester.verdict(&program, &comparison).await?;
-        }
-        match verdict {
-            Verdict::Equal => self.summary.lock().equal += 1,
-            Verdict::Unspecified(reason) => self.summary.lock().note(format!("left open: {reason}"), seed),
-            Verdict::Different(symptom, _) => match known::kind(&comparison, &self.known_kinds) {
-                Some(kind) => {
-                    self.summary.lock().note(format!("known: {kind}"), seed);
-                    if self.options.shows_known {
-                        (self.found)(&format!("-- known, {kind}: {}\n{}", command(seed), comparison.script()));
-                    }
+            let cause = match verdict {
+                Verdict::Equal => None,
+                Verdict::Unspecified(reason, step) => {
+                    self.accept(seed, format!("left open: {reason}"), &comparison);
+                    Some(step)
                 }
-                None => self.fail(seed, &symptom.to_string(), &comparison.script()),
-            },
+                Verdict::Different(..) => self.classify(tester, seed, &program, comparison).await?,
+            };
+            let Some(cause) = cause.filter(|&at| at < program.len()) else { break };
+            let session = program[cause].session;
+            match program[cause].action {
+                Action::Begin(_) => program[cause] = Step::control(session, Action::Begin(Isolation::RepeatableRead)),
+                Action::Commit | Action::Rollback => program[cause] = Step::control(session, Action::Rollback),
+                _ => drop(program.remove(cause)),
+            }
         }
         Ok(())
+    }
+
+    /// Shrinks a difference and records it. Returns the position of its cause, unless it is a failure.
+    async fn classify(
+        &self,
+        tester: &mut Tester,
+        seed: u64,
+        program: &[Step],
+        comparison: Comparison,
+    ) -> Result<Option<usize>> {
+        let suspects =
+            Vec::from_iter(known::causes(&comparison, &self.known_kinds, true).into_iter().map(|(_, at)| at));
+        let mut shrinker = Shrinker::new(tester, program.to_vec(), comparison);
+        if !shrinker.repeats().await? {
+            (self.found)(&format!("-- does not repeat: {}\n{}", command(seed), shrinker.comparison.script()));
+            let mut summary = self.summary.lock();
+            summary.note("FAILED once: a difference that does not repeat".to_owned(), seed);
+            summary.races += 1;
+            return Ok(None);
+        }
+        shrinker.isolate(&suspects).await?;
+        let mut kind = shrinker.known_kind(&self.known_kinds).await?;
+        if kind.is_none() {
+            shrinker.simplify().await?;
+            kind = shrinker.known_kind(&self.known_kinds).await?;
+        }
+        let (program, origins, comparison) = (shrinker.program, shrinker.origins, shrinker.comparison);
+        if let Some((kind, cause)) = kind {
+            self.accept(seed, format!("known: {kind}"), &comparison);
+            return Ok(Some(cause));
+        }
+        match tester.verdict(&program, &comparison).await? {
+            Verdict::Equal => unreachable!("shrinking keeps a difference"),
+            Verdict::Unspecified(reason, step) => {
+                self.accept(seed, format!("left open: {reason}"), &comparison);
+                Ok(origins.get(step).or(origins.last()).copied())
+            }
+            Verdict::Different(symptom, _) => {
+                self.fail(seed, &symptom.to_string(), &comparison.script());
+                Ok(None)
+            }
+        }
+    }
+
+    fn accept(&self, seed: u64, label: String, comparison: &Comparison) {
+        if self.options.shows_known {
+            (self.found)(&format!("-- {label}: {}\n{}", command(seed), comparison.script()));
+        }
+        self.summary.lock().note(label, seed);
     }
 
     fn fail(&self, seed: u64, symptom: &str, script: &str) {
@@ -185,12 +226,12 @@ fn command(seed: u64) -> String {
 /// Runs the scripts of a text, one a paragraph, and returns those that differ. A script has no facts, so known kinds differ too.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
-    let mut tester = Tester::new(&postgres, 0, checks_integrity).await?;
+    let mut tester = Tester::new(&postgres, 0).await?;
     let mut differences = Vec::new();
     for paragraph in text.split("\n\n") {
         let program = step::parse(paragraph)?;
         let reference = tester.reference(&program).await?;
-        let comparison = tester.compare(&program, reference).await?;
+        let comparison = tester.compare(&program, reference, checks_integrity).await?;
         if let Verdict::Different(symptom, _) = tester.verdict(&program, &comparison).await? {
             let title = paragraph.lines().next().and_then(|line| line.strip_prefix("-- ")).unwrap_or("no title");
             differences.push(format!("-- {symptom} ({title})\n{}", comparison.script()));

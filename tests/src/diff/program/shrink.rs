@@ -3,7 +3,9 @@
 use anyhow::Result;
 
 use super::{
+    Fact,
     compare::{Comparison, Symptom, Verdict},
+    known,
     server::Trace,
     step::{Action, Step},
     tester::Tester,
@@ -19,6 +21,8 @@ pub struct Shrinker<'a> {
     watch: Stopwatch,
     /// The program.
     pub program: Vec<Step>,
+    /// The position that each step had before shrinking.
+    pub origins: Vec<usize>,
     /// Its runs.
     pub comparison: Comparison,
 }
@@ -26,20 +30,44 @@ pub struct Shrinker<'a> {
 impl<'a> Shrinker<'a> {
     /// Starts from a program whose comparison has found a difference.
     pub fn new(tester: &'a mut Tester, program: Vec<Step>, comparison: Comparison) -> Shrinker<'a> {
-        Shrinker { tester, watch: Stopwatch::start(), program, comparison }
+        Shrinker { tester, watch: Stopwatch::start(), origins: (0..program.len()).collect(), program, comparison }
+    }
+
+    /// Whether a second run shows the difference too.
+    pub async fn repeats(&mut self) -> Result<bool> {
+        let reference = self.tester.reference(&self.program).await?;
+        let again = self.tester.compare(&self.program, reference, self.comparison.corruption.is_some()).await?;
+        Ok(again.verdict() == self.comparison.verdict())
     }
 
     /// Shrinks until every remaining step and fact is needed, which is enough to tell the kind of the difference.
-    pub async fn isolate(&mut self) -> Result<()> {
+    ///
+    /// `suspects` are the positions of the likely causes. A good guess saves most attempts.
+    pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
         let Verdict::Different(_, last) = self.comparison.verdict() else { return Ok(()) };
         self.remove(|at| at > last).await?;
         let trace = self.comparison.postgres.clone();
         self.remove(|at| at != last && trace.error(at).is_some()).await?;
+        let accesses_rows = |step: &Step| {
+            !step.is_definition()
+                && step.tree.facts().iter().any(|fact| matches!(fact, Fact::Reads(_) | Fact::Writes(..)))
+        };
+        let is_bystander =
+            |(step, origin): (&Step, &usize)| accesses_rows(step) && *origin != last && !suspects.contains(origin);
+        let bystanders = Vec::from_iter(self.program.iter().zip(&self.origins).map(is_bystander));
+        self.remove(|at| bystanders[at]).await?;
         for width in [8, 3, 1] {
             self.remove_steps(width).await?;
         }
         while self.cut_statements(true).await? && self.remove_steps(1).await? {}
         Ok(())
+    }
+
+    /// The first of the `listed` kinds that explains the difference, and the original position of the statement of that kind.
+    pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
+        let agrees_after_restart = self.tester.agrees_after_restart(&self.comparison.flaredb).await?;
+        let causes = known::causes(&self.comparison, listed, agrees_after_restart);
+        Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
     }
 
     /// Shrinks the rest, for the reader.
@@ -62,17 +90,22 @@ impl<'a> Shrinker<'a> {
     /// Tries the program without some steps. The end of a block stays while its BEGIN does, and goes with it.
     async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
-        let mut candidate = Vec::new();
+        let mut kept: Vec<usize> = Vec::new();
         for (at, step) in self.program.iter().enumerate() {
             if step.ends_block() {
-                candidate.extend(open.contains(&step.session).then(|| step.clone()));
+                kept.extend(open.contains(&step.session).then_some(at));
                 open.retain(|session| *session != step.session);
             } else if !is_removed(at) {
                 open.extend(matches!(step.action, Action::Begin(_)).then_some(step.session));
-                candidate.push(step.clone());
+                kept.push(at);
             }
         }
-        Ok(candidate.len() < self.program.len() && self.attempt(candidate).await?)
+        let candidate = Vec::from_iter(kept.iter().map(|&at| self.program[at].clone()));
+        let is_smaller = candidate.len() < self.program.len() && self.attempt(candidate).await?;
+        if is_smaller {
+            self.origins = kept.iter().map(|&at| self.origins[at]).collect();
+        }
+        Ok(is_smaller)
     }
 
     /// Tries the cuts that remove a fact, or all others.
@@ -106,7 +139,7 @@ impl<'a> Shrinker<'a> {
         if invalid_steps(&reference) > invalid_steps(&self.comparison.postgres) {
             return Ok(false);
         }
-        let comparison = self.tester.compare(&candidate, reference).await?;
+        let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
         let is_kept = match (self.comparison.verdict(), comparison.verdict()) {
             // A wrong answer may only be the consequence of an earlier wrong write.
             (Verdict::Different(Symptom::Rows | Symptom::Outcome(..), _), Verdict::Different(Symptom::Contents, _)) => {

@@ -11,6 +11,7 @@ use std::fmt;
 
 use anyhow::{Context as _, Result};
 
+use super::Fact;
 use crate::diff::tree::Tree;
 
 /// An isolation level.
@@ -75,6 +76,11 @@ impl Step {
     /// Whether the step is COMMIT or ROLLBACK.
     pub fn ends_block(&self) -> bool {
         matches!(self.action, Action::Commit | Action::Rollback)
+    }
+
+    /// Whether the step creates something whose statements run only later.
+    pub fn is_definition(&self) -> bool {
+        self.tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)))
     }
 
     fn parse(line: &str) -> Result<Step> {

@@ -3,9 +3,10 @@
 use anyhow::{Result, ensure};
 
 use super::{
-    compare::{Comparison, Symptom, Verdict, common_prefix},
+    compare::{Comparison, Symptom, Verdict, answers_agree, common_prefix},
+    refusal::{missing_feature, with_refusals},
     server::{Server, Trace, Variant},
-    step::{Action, Step},
+    step::Step,
 };
 use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
 
@@ -26,16 +27,15 @@ pub struct Tester {
     postgres: Server,
     flaredb: Option<(Server, Cluster)>,
     runs: usize,
-    checks_integrity: bool,
 }
 
 impl Tester {
     /// Creates the worker's database. FlareDB starts with the first run.
-    pub async fn new(postgres: &Postgres, worker: usize, checks_integrity: bool) -> Result<Tester> {
+    pub async fn new(postgres: &Postgres, worker: usize) -> Result<Tester> {
         let database = format!("program{worker}");
         postgres.connect().await?.batch_execute(&format!("CREATE DATABASE {database}")).await?;
         let postgres = Server::connect(Dialect::Postgres, &postgres.connection(&database)).await?;
-        Ok(Tester { postgres, flaredb: None, runs: 0, checks_integrity })
+        Ok(Tester { postgres, flaredb: None, runs: 0 })
     }
 
     /// Runs a program on PostgreSQL alone.
@@ -46,7 +46,12 @@ impl Tester {
     }
 
     /// Runs a program on FlareDB. `postgres` is its [`Tester::reference`].
-    pub async fn compare(&mut self, program: &[Step], mut postgres: Trace) -> Result<Comparison> {
+    pub async fn compare(
+        &mut self,
+        program: &[Step],
+        mut postgres: Trace,
+        checks_integrity: bool,
+    ) -> Result<Comparison> {
         self.runs += 1;
         let (mut server, cluster) = match self.flaredb.take().filter(|_| !self.runs.is_multiple_of(RUNS_PER_PROCESS)) {
             Some(running) => running,
@@ -58,13 +63,12 @@ impl Tester {
         let flaredb = server.run(program, Some(&postgres), None).await?;
         let mut corruption = None;
         if !flaredb.is_broken() {
-            if self.checks_integrity {
+            if checks_integrity {
                 corruption = server.check_integrity(&flaredb).await;
             }
             self.flaredb = Some((server, cluster));
         }
-        if (0..program.len()).any(|step| flaredb.error(step) == Some("0A000") && postgres.error(step) != Some("0A000"))
-        {
+        if (0..program.len()).any(|step| missing_feature(flaredb.answer(step)).is_some()) {
             postgres = self.postgres.run(&with_refusals(program, &flaredb), Some(&postgres), None).await?;
         }
         Ok(Comparison { postgres, flaredb, corruption })
@@ -73,29 +77,28 @@ impl Tester {
     /// The comparison's verdict, unless PostgreSQL gives FlareDB's answer with another plan or row order.
     pub async fn verdict(&mut self, program: &[Step], comparison: &Comparison) -> Result<Verdict> {
         let verdict = comparison.verdict();
-        if matches!(verdict, Verdict::Different(Symptom::Rows | Symptom::Contents | Symptom::Outcome(..), _)) {
+        if let Verdict::Different(Symptom::Rows | Symptom::Contents | Symptom::Outcome(..), step) = verdict {
             let Comparison { postgres, flaredb, .. } = comparison;
             let program = with_refusals(program, flaredb);
             for variant in VARIANTS {
                 let other = self.postgres.run(&program, Some(postgres), Some(variant)).await?;
                 if common_prefix(&other, flaredb) > common_prefix(postgres, flaredb) {
-                    return Ok(Verdict::Unspecified("the plan, or the order in which a statement visits rows"));
+                    return Ok(Verdict::Unspecified("the plan, or the order in which a statement visits rows", step));
                 }
             }
         }
         Ok(verdict)
     }
-}
 
-/// Puts a failing statement in the place of each one that FlareDB has refused.
-fn with_refusals(program: &[Step], flaredb: &Trace) -> Vec<Step> {
-    const FAILURE: &str = "SELECT 1 / 0";
-    let replace = |(at, step): (usize, &Step)| match flaredb.error(at) {
-        Some("0A000") if step.ends_block() => {
-            Step { action: Action::Rollback, ..Step::simple(step.session, format!("ROLLBACK; {FAILURE}")) }
+    /// Whether PostgreSQL gives all of FlareDB's answers if each statement that has waited starts only after its wait.
+    pub async fn agrees_after_restart(&mut self, flaredb: &Trace) -> Result<bool> {
+        let ends = Vec::from_iter(flaredb.events.iter().filter(|event| event.answer.is_some()).map(|event| event.step));
+        if ends.len() == flaredb.events.len() {
+            return Ok(false);
         }
-        Some("0A000") => Step::simple(step.session, FAILURE),
-        _ => step.clone(),
-    };
-    program.iter().enumerate().map(replace).collect()
+        let steps = with_refusals(&flaredb.steps, flaredb);
+        let reordered = Vec::from_iter(ends.iter().map(|&step| steps[step].clone()));
+        let postgres = self.reference(&reordered).await?;
+        Ok(ends.iter().enumerate().all(|(at, &step)| answers_agree(postgres.answer(at), flaredb.answer(step))))
+    }
 }

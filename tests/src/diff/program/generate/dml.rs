@@ -17,7 +17,9 @@ impl Generator {
     pub(super) fn statement(&self) -> Tree {
         choose!(self;
             9 => self.write(),
-            3 => sql!("{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).or("")),
+            3 => sql!(
+                "{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).with(Fact::Returning).or(""),
+            ),
             5 => self.query(),
             3 if self.has(Feature::Locking) => self.select(self.outputs(), 100),
             1 if self.has(Feature::WritingWith) => self.writing_with(true),

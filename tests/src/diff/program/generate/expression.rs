@@ -122,7 +122,7 @@ impl Generator {
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
             6 => sql!("note({})", argument).with(Fact::SideEffect),
-            1 => sql!("next_number()").with(Fact::SideEffect),
+            1 => sql!("next_number()").with(Fact::SideEffect).with(Fact::DrawsNumber),
             2 => sql!("peek()").with(Fact::Uses("peek".into())),
         );
         call.or("1")

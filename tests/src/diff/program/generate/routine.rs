@@ -46,8 +46,8 @@ impl Generator {
         self.emit("CREATE TABLE public.counter AS SELECT 0 AS n");
         self.emit("CREATE FUNCTION public.next_number() RETURNS int LANGUAGE sql AS 'UPDATE counter SET n = n + 1 RETURNING n'");
         let body = self.function_body(self.observation(&self.table()));
-        let function =
-            sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", self.pick(&["STABLE", "VOLATILE"]), body);
+        let volatility = self.pick(&[sql!("STABLE").with(Fact::StableFunction), sql!("VOLATILE")]);
+        let function = sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", volatility, body);
         self.emit(function.with(Fact::FunctionBody).with(Fact::Defines("peek".into())));
         if self.chance(20) {
             let table = self.table();
@@ -87,7 +87,7 @@ impl Generator {
             )
         };
         let options =
-            if is_stable { sql!(" STABLE").with(Fact::StableTrigger).or("") } else { self.function_options() };
+            if is_stable { sql!(" STABLE").with(Fact::StableFunction).or("") } else { self.function_options() };
         let body =
             sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Fact::PlPgSql);
         let function =
