@@ -83,7 +83,7 @@ fn check_calls(query: &Query, end: usize, authority: &dyn Authority) -> Result<(
         };
         // A stored expression, such as a default, has no location.
         if let (Some(function), Some(_)) = (called, expr.location.filter(|location| *location < end)) {
-            authority.check_schema_of(function).map_err(|error| error.with_position(expr.location))?;
+            authority.check_schema_of(own::original(function)).map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
     }

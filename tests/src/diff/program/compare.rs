@@ -114,7 +114,11 @@ impl Comparison {
             return Verdict::Unspecified("the order of two waiting sessions", second);
         }
         if let Some(begin) = self.serializable_conflict(at, step, outcomes) {
-            return Verdict::Unspecified("which serializable transactions conflict", begin);
+            let reason = match outcomes[1] {
+                "40001" => "a serializable conflict that FlareDB reports first or alone",
+                _ => "a serializable conflict that PostgreSQL reports first or alone",
+            };
+            return Verdict::Unspecified(reason, begin);
         }
         let symptom = match outcomes {
             [SUCCESS, SUCCESS] if self.flaredb.steps[step].session == INSPECTOR => Symptom::Contents,

@@ -35,8 +35,8 @@ pub enum Fact {
     WritingWith(TableId),
     /// Creates the table with partitions.
     Partitioned(TableId),
-    /// SAVEPOINT.
-    Savepoint,
+    /// TRUNCATE, or ALTER COLUMN TYPE.
+    Rewrites,
     /// Assigns to a column that may be a key.
     SetsKey,
     /// LOCK TABLE.

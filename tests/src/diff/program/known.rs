@@ -6,10 +6,8 @@ use super::{
     compare::{Comparison, LOCK_CONFLICTS, Symptom, Verdict, WAIT},
     fact::{Command, Fact, TableId},
     generate::TABLES_MAX,
-    server::Trace,
     step::{Isolation, Step, block_of},
 };
-use crate::diff::answer::Answer;
 
 type Rule = fn(&Statement, TableId) -> bool;
 
@@ -25,9 +23,8 @@ const RULES: &[(&str, Rule)] = &[
     ("row_identity", row_identity),
     ("function_table_locks", function_table_locks),
     ("trigger_moves_partition_row", trigger_moves_partition_row),
-    ("snapshot_timing", snapshot_timing),
-    ("snapshot_before_ddl", snapshot_before_ddl),
-    ("uncommitted_key_wait", uncommitted_key_wait),
+    ("snapshot_before_rewrite", snapshot_before_rewrite),
+    ("needless_wait", needless_wait),
     ("checks_around_wait", checks_around_wait),
     ("restart_after_wait", restart_after_wait),
 ];
@@ -126,9 +123,17 @@ impl<'a> Statement<'a> {
         matches!(self.comparison.verdict(), Verdict::Different(Symptom::Contents, _))
     }
 
-    /// The position of BEGIN and the level, in a block that keeps one snapshot.
-    fn snapshot_block(&self) -> Option<(usize, Isolation)> {
-        block_of(self.steps, self.position).filter(|(_, level)| *level != Isolation::ReadCommitted)
+    /// Whether it fails with 40001 on FlareDB alone, in a block that keeps one snapshot.
+    fn loses_snapshot(&self) -> bool {
+        block_of(self.steps, self.position).is_some_and(|(_, level)| level != Isolation::ReadCommitted)
+            && self.outcomes().is_some_and(|(_, ours)| ours == "40001")
+    }
+
+    /// Whether only FlareDB has a lock conflict, in a program where another session takes a strong table lock.
+    fn meets_table_lock(&self) -> bool {
+        let Verdict::Different(Symptom::Outcome(_, ours), _) = self.comparison.verdict() else { return false };
+        LOCK_CONFLICTS.contains(&ours.as_str())
+            && self.concurrent.iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable))
     }
 
     fn is_partitioned(&self, table: TableId) -> bool {
@@ -233,13 +238,8 @@ fn row_identity(statement: &Statement, table: TableId) -> bool {
     statement.has_waited && (is_replaced && statement.agrees_after_restart || is_moved)
 }
 
-/// Only FlareDB has a lock conflict, between a statement with a function or trigger and another session's strong table lock.
 fn function_table_locks(statement: &Statement, _: TableId) -> bool {
-    let Verdict::Different(Symptom::Outcome(_, ours), _) = statement.comparison.verdict() else { return false };
-    let locks_table = statement.concurrent.iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
-    LOCK_CONFLICTS.contains(&ours.as_str())
-        && locks_table
-        && statement.with_attachments().contains(&&Fact::FunctionBody)
+    statement.meets_table_lock() && statement.with_attachments().contains(&&Fact::FunctionBody)
 }
 
 fn trigger_moves_partition_row(statement: &Statement, table: TableId) -> bool {
@@ -250,53 +250,23 @@ fn trigger_moves_partition_row(statement: &Statement, table: TableId) -> bool {
         && statement.attachments(table).contains(&&Fact::ChangesNewRow)
 }
 
-fn snapshot_timing(statement: &Statement, _: TableId) -> bool {
-    let Statement { comparison, steps, position, .. } = *statement;
-    let Some((begin, _)) = statement.snapshot_block() else { return false };
-    let is_first = steps[begin + 1..position].iter().all(|step| step.session != steps[position].session);
-    let locks_table = statement.concurrent.iter().any(|fact| matches!(fact, Fact::SchemaChange | Fact::LocksTable));
-    let waits_for_table =
-        locks_table && comparison.postgres.has_waited(position) && comparison.flaredb.has_waited(position);
-    let has_writer = locks_table || statement.concurrent.iter().any(|fact| matches!(fact, Fact::Writes(..)));
-    let meets_lock = matches!(comparison.verdict(), Verdict::Different(Symptom::Outcome(_, ours), _) if LOCK_CONFLICTS.contains(&ours.as_str()));
-    is_first && !meets_lock && (waits_for_table || statement.has(Fact::Savepoint) && has_writer)
+fn snapshot_before_rewrite(statement: &Statement, _: TableId) -> bool {
+    statement.loses_snapshot() && statement.concurrent.contains(&&Fact::Rewrites)
 }
 
-fn snapshot_before_ddl(statement: &Statement, _: TableId) -> bool {
-    let Some((begin, level)) = statement.snapshot_block() else { return false };
-    let in_block = !facts_of_steps_with(&statement.steps[begin..statement.position], &Fact::SchemaChange).is_empty();
-    let is_changed =
-        statement.concurrent.contains(&&Fact::SchemaChange) || level == Isolation::Serializable && in_block;
-    is_changed && statement.outcomes().is_some_and(|(_, ours)| ours == "40001")
+/// A statement that may change or delete a referenced key locks the referencing tables.
+fn needless_wait(statement: &Statement, table: TableId) -> bool {
+    let deletes =
+        [Command::Delete, Command::Merge].into_iter().any(|command| statement.has(Fact::Writes(table, command)));
+    let sets_key = statement.changes(table) > 0 && statement.has(Fact::SetsKey);
+    statement.meets_table_lock() && (deletes || sets_key) && !statement.children(table).is_empty()
 }
 
-/// Only FlareDB waits, for a key that another session has added, and PostgreSQL finds no row.
-fn uncommitted_key_wait(statement: &Statement, table: TableId) -> bool {
-    let adds_key = [Fact::Writes(table, Command::Insert), Fact::Writes(table, Command::Merge), Fact::SetsKey];
-    let is_added = adds_key.iter().any(|fact| statement.concurrent.contains(&fact));
-    let answer = statement.comparison.postgres.answer(statement.position);
-    let finds_nothing =
-        matches!(answer, Some(Answer::Rows(header, _)) if header.last().is_some_and(|tag| tag.ends_with(" 0")));
-    is_added
-        && finds_nothing
-        && statement.changes(table) > 0
-        && statement.outcomes().is_some_and(|(_, ours)| ours == WAIT)
-}
-
-/// One server fails a check of a changed row where the other one waits for that row.
+/// FlareDB waits for a row where PostgreSQL has already rejected another one.
 fn checks_around_wait(statement: &Statement, table: TableId) -> bool {
-    let Comparison { postgres, flaredb, .. } = statement.comparison;
-    let at = statement.position;
-    let fails_at_once = |trace: &Trace| {
-        !trace.has_waited(at)
-            && trace
-                .error(at)
-                .is_some_and(|state| ["23", "44", "P0", "42501"].iter().any(|class| state.starts_with(class)))
-    };
-    let deadlocks = (0..flaredb.steps.len()).any(|step| flaredb.error(step) == Some("40P01"));
-    statement.changes(table) > 0
-        && (fails_at_once(flaredb) && postgres.has_waited(at)
-            || fails_at_once(postgres) && (flaredb.has_waited(at) || deadlocks))
+    let is_check = |state: &str| ["23", "44", "P0", "42501"].iter().any(|class| state.starts_with(class));
+    let waits = |outcome: &str| outcome == WAIT || outcome == "40P01";
+    statement.changes(table) > 0 && statement.outcomes().is_some_and(|(theirs, ours)| is_check(&theirs) && waits(&ours))
 }
 
 /// A second run shows through its side effects, or through rows that another session has written meanwhile.

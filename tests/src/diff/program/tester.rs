@@ -11,7 +11,7 @@ use super::{
 use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
 
 /// Runs after which a new FlareDB process takes over, so that the garbage of dropped databases does not slow later programs.
-const RUNS_PER_PROCESS: usize = 300;
+const RUNS_PER_PROCESS: usize = 200;
 
 const VARIANTS: [Variant; 6] = [
     Variant { sort_key: "id", disabled_methods: &["indexscan", "hashjoin", "mergejoin", "hashagg"] },

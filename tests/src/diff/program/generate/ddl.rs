@@ -62,7 +62,10 @@ impl Generator {
             10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
             1 => vec![sql!("REINDEX TABLE {}", name)],
-            2 => vec![sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")), self.initial_rows(name)],
+            2 => vec![
+                sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Fact::Rewrites),
+                self.initial_rows(name),
+            ],
             2 => [("u", &other[..]), ("n", "u"), (&other[..], "n")]
                 .map(|(from, to)| sql!("ALTER TABLE {} RENAME {} TO {}", name, from, to)).to_vec(),
             2 => vec![
@@ -101,7 +104,8 @@ impl Generator {
             3 => sql!("ALTER {} SET DEFAULT {}", column, self.constant(column)),
             1 => sql!("ALTER {} DROP DEFAULT", column),
             1 => sql!("ALTER {} {} NOT NULL", column, self.pick(&["SET", "DROP"])),
-            2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer("")))),
+            2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer(""))))
+                .with(Fact::Rewrites),
             3 => sql!("ADD {}{}", self.check(), self.maybe(25, || " NOT VALID")),
             1 => sql!("DROP CONSTRAINT IF EXISTS valid"),
             1 => sql!("ADD UNIQUE (id, n)"),

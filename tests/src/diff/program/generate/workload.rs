@@ -94,7 +94,7 @@ impl Generator {
             5 if self.has(Feature::Copy) => vec![self.copy(name, &self.stored_relation())],
             5 if self.has(Feature::Copy) && in_block && is_alone => {
                 let table = self.table();
-                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::SchemaChange);
+                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::SchemaChange).with(Fact::Rewrites);
                 vec![Step::simple(name, truncate), self.copy(name, &table)]
             },
             2 if self.has(Feature::Routines) => one(sql!("DO $${}$$", self.block(""))),
@@ -116,7 +116,7 @@ impl Generator {
 
     fn subtransaction(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
         let (savepoint, cursors) = (format!("s{}", self.fresh()), session.cursors.len());
-        let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint).with(Fact::Savepoint))];
+        let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint))];
         for _ in 0..self.between(1, 2) {
             steps.extend(self.operation(session, is_alone));
         }
