@@ -235,7 +235,7 @@ impl SqlDoor {
         caller.guest.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
-        sql::catalog::database::within(database, serving).await;
+        sql::catalog::learned::in_session(database, serving).await;
         Ok(())
     }
 }

@@ -22,11 +22,6 @@ pub const FIRST: u32 = 0;
 /// Behind the id of a database, before the name of a schema.
 const SEPARATOR: char = '\0';
 
-tokio::task_local! {
-    /// The database of the session that runs.
-    static CURRENT: u32;
-}
-
 /// A database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
@@ -51,16 +46,6 @@ impl Database {
     pub fn is_fixed(&self) -> bool {
         fixed().iter().any(|known| known.id == self.id)
     }
-}
-
-/// Runs something for a session of this database: names of types mean those that it has.
-pub fn within<F: Future>(database: u32, work: F) -> impl Future<Output = F::Output> {
-    CURRENT.scope(database, work)
-}
-
-/// The database of the session that runs; the first one outside of sessions.
-pub fn current() -> u32 {
-    CURRENT.try_with(|database| *database).unwrap_or(FIRST)
 }
 
 /// The name of a schema, or of a channel, as records have it.

@@ -25,7 +25,7 @@ use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
     fence::Fence,
-    journal::{Record, Update},
+    journal::Update,
     learned,
     planted::{Plant, Planted},
     table_locks::{self, Barriers, SessionId, record::Holder},
@@ -83,9 +83,7 @@ impl Catalogs {
                 Some(known) => all.update_of_database(CatalogSnapshot::clone(known), &update.records),
                 None => all.of_database(database),
             };
-            if update.records.iter().any(|record| matches!(record, Record::Object(new) if own.has(new.id))) {
-                learned::learn(&own);
-            }
+            learned::learn_committed(&own);
             (database, Arc::new(own))
         };
         Catalogs { apart: all.databases().map(|database| own(database.id)).collect(), all: Arc::new(all) }

@@ -610,6 +610,15 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
     Ok(names)
 }
 
+/// Tells `names` which columns of a table have the collation "C" or "POSIX". No other collation is stored.
+pub fn add_collations(names: &mut Names, table: &TableDescriptor) {
+    for (at, (_, column)) in table.visible().enumerate() {
+        if table.annotation(crate::annotation::Topic::Collation, column.id).is_some() {
+            names.set_c_collation(table.id, at);
+        }
+    }
+}
+
 /// A column of which nothing but its values is known.
 pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
     let ColumnType { pg_type, type_mod } = column.column_type;
@@ -694,6 +703,7 @@ pub fn add(names: &mut Names, table: &TableDescriptor, snapshot: &CatalogSnapsho
         None => names.add_table(table.id, name, &columns, &uniques)?,
         Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
     }
+    add_collations(names, table);
     for (number, at) in (1..).zip(&visible) {
         let column = &table.columns[*at];
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));

@@ -11,7 +11,7 @@ use rupg_types::{Value, oid};
 use crate::{
     Facts, Names,
     binding::BoundRules,
-    compat::{column_definitions, function_alias, group_keys, row_domains, volatile_keys, wait_policy},
+    compat::{c_collation, column_definitions, function_alias, group_keys, row_domains, volatile_keys, wait_policy},
     extensions::base_type,
     fifteen, fold,
     here::Here,
@@ -151,7 +151,11 @@ impl Statement {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Here::naming(facts, &names))? {
             return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
+        parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
         let (mut node, names) = said(parsed, names)?;
+        if parsed.has_collate {
+            c_collation::mark(node.to_mut());
+        }
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)
         {
@@ -177,7 +181,7 @@ impl Statement {
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ => {
                     let analyse = |node: &Node| rupg_analyze::analyze(node, &Here::naming(facts, &names), &parameters);
-                    return analysed.map_err(|error| first_error(&node, error, analyse));
+                    return analysed.map_err(|error| c_collation::locate(first_error(&node, error, analyse)));
                 }
             }
         }
@@ -277,6 +281,7 @@ impl Statement {
                 .try_for_each(|relation| column_definitions::attach(relation, own::takes_column_list))
         })?;
         each_query(&mut query, &mut own::put_in);
+        each_query(&mut query, &mut |query| c_collation::put_in(query, names));
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         locators::put_in(&mut query)?;

@@ -26,8 +26,9 @@ use rupg_types::{
 use crate::{
     Facts, Host, Names,
     compat::{
-        call_types, column_definitions, dynamic_script, nested_domains,
+        c_collation, call_types, column_definitions, dynamic_prepared, dynamic_script, nested_domains, row_assignment,
         source::{self, plpgsql},
+        utility_parameters::{self, Argument},
         wait_policy,
     },
     cursor::Motion,
@@ -135,6 +136,10 @@ pub(crate) struct Calls<'a, 'b> {
     failed: RefCell<Option<Error>>,
     /// The PL/pgSQL function that is being called.
     callee: Option<Callee>,
+    /// The values of USING of the last EXECUTE.
+    using: RefCell<Vec<Argument>>,
+    /// The probe of the next CREATE TABLE AS, with its parameters.
+    probe: RefCell<Option<(Query, Vec<Value>)>>,
 }
 
 /// What the compilation of a PL/pgSQL function depends on, beside its definition.
@@ -153,7 +158,14 @@ impl<'a, 'b> Calls<'a, 'b> {
     /// 0A000 where no statement runs.
     pub(crate) fn new(here: &'a Here<'b>) -> Result<Self> {
         here.shared_names()?;
-        Ok(Calls { here, cursors: here.host().cursors(), failed: RefCell::new(None), callee: None })
+        Ok(Calls {
+            here,
+            cursors: here.host().cursors(),
+            failed: RefCell::new(None),
+            callee: None,
+            using: RefCell::default(),
+            probe: RefCell::default(),
+        })
     }
 
     /// Runs a function in SQL or PL/pgSQL: one value, or those of a set.
@@ -226,13 +238,46 @@ impl<'a, 'b> Calls<'a, 'b> {
         Ok(self.done(self.host().execute(statement, parameters.to_vec(), here.call_scope())?))
     }
 
-    /// Runs a statement of EXECUTE whose result nobody reads.
-    fn run_dynamic(&self, parsed: &Parsed) -> Result<()> {
+    /// Runs the leading statements of an EXECUTE, and corrects the last one. `types` are the known types of its parameters.
+    fn begin_dynamic(&self, text: &mut String, is_cursor: bool, types: &[u32]) -> Result<()> {
+        self.using.take();
+        for statement in dynamic_script::take_leading(text, is_cursor)? {
+            self.run_dynamic(&statement)?;
+        }
+        dynamic_prepared::expand(
+            text,
+            self.here,
+            |parsed| self.run_dynamic(parsed),
+            |query| Ok(self.run(self.statement(query)?, &[])?.0),
+        )?;
+        if is_query(text) {
+            self.host().names_for(text)?.iter().for_each(|names| self.here.rename(names));
+            if let Some(corrected) = plpgsql::dynamic_statement(text, types, self.env()) {
+                *text = corrected;
+            }
+        }
+        Ok(())
+    }
+
+    /// A CREATE TABLE AS of PL/pgSQL with the values of its variables, or of USING. `None` for another statement.
+    fn with_arguments(&self, text: &str) -> Result<Option<String>> {
+        let mut arguments = utility_parameters::numbered(self.using.take());
+        if let Some((query, parameters)) = self.probe.take()
+            && let Some(source) = parse(&utility_parameters::probe(text).unwrap_or_default())?.pop()
+        {
+            arguments = utility_parameters::resolve(source.node, &query, &parameters);
+        }
+        let query = if arguments.is_empty() { None } else { utility_parameters::query_of(text) };
+        query.map(|query| utility_parameters::substitute(text, query, &arguments, self.here.now())).transpose()
+    }
+
+    /// Runs a statement without parameters for an EXECUTE.
+    fn run_dynamic(&self, parsed: &Parsed) -> Result<Rows> {
         if parsed.kind() != Kind::Rows {
-            return self.utility(&parsed.node, parsed.text(), &mut Vec::new()).map(drop);
+            return self.utility(&parsed.node, parsed.text(), &mut Vec::new()).map(|_| Vec::new());
         }
         self.host().names_for(parsed.text())?.iter().for_each(|names| self.here.rename(names));
-        self.run(analysed(parsed, self.here.now())?, &[]).map(drop)
+        self.run(analysed(parsed, self.here.now())?, &[]).map(|(rows, _)| rows)
     }
 
     fn done(&self, done: Done) -> (Rows, u64) {
@@ -257,20 +302,22 @@ impl Spi for Calls<'_, '_> {
         self.for_compilation(&catalog).map_or(catalog, Arc::new)
     }
     fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
+        if let Some(count) = utility_parameters::probe_count(plan.query(), parameters) {
+            self.probe.replace(Some((plan.query().clone(), parameters.to_vec())));
+            return Ok((Vec::new(), count));
+        }
         let (mut rows, count) =
             self.run(self.statement(&*wait_policy::restore_in_plpgsql(plan.query(), self)?)?, parameters)?;
-        if let [column] = plan.columns()
-            && (column.name == plpgsql::DYNAMIC_STATEMENT || column.name == plpgsql::DYNAMIC_CURSOR)
-            && let Some(Value::Text(text)) = rows.iter_mut().flatten().next()
-        {
-            for statement in dynamic_script::take_leading(text, column.name == plpgsql::DYNAMIC_CURSOR)? {
-                self.run_dynamic(&statement).map_err(|error| error.with_position(None))?;
-            }
-            if is_query(text) {
-                self.host().names_for(text)?.iter().for_each(|names| self.here.rename(names));
-                if let Some(corrected) = plpgsql::dynamic_statement(text, self.env()) {
-                    *text = corrected;
+        if let [column] = plan.columns() {
+            let mut null = Value::Null;
+            match (plpgsql::dynamic_column(&column.name), rows.iter_mut().flatten().next().unwrap_or(&mut null)) {
+                (Some((is_cursor, types)), Value::Text(text)) => {
+                    self.begin_dynamic(text, is_cursor, &types).map_err(|error| error.with_position(None))?;
                 }
+                (_, value) if column.name == plpgsql::DYNAMIC_PARAMETER => {
+                    self.using.borrow_mut().push(Argument::new(&column.expr, value));
+                }
+                (_, value) => row_assignment::convert(column, value, self.here.now())?,
             }
         }
         Ok((rows, count))
@@ -332,6 +379,8 @@ impl Spi for Calls<'_, '_> {
         Ok(())
     }
     fn utility(&self, _: &Node, text: &str, _: &mut Vec<Error>) -> Result<u64> {
+        let complete = self.with_arguments(text)?;
+        let text = complete.as_deref().unwrap_or(text);
         if let Some(error) = self.failed.borrow_mut().take() {
             return Err(error);
         }
@@ -446,6 +495,23 @@ fn with_atomic_body(text: &str) -> Option<String> {
     texts.find(|text| parse(text).is_ok())
 }
 
+/// A utility statement of a function in SQL. CREATE TABLE AS gets the values of the function's arguments.
+fn with_sql_arguments(
+    here: &Here<'_>,
+    function: u32,
+    text: &str,
+    (types, values): (&[u32], &[Value]),
+) -> Result<String> {
+    let Some(source) = utility_parameters::query_of(text).filter(|_| !values.is_empty()) else {
+        return Ok(text.to_owned());
+    };
+    let mut script = script(here, function)?;
+    script.statements.insert(0, (source.clone(), text.to_owned()));
+    let query = script.analyze(here, types, 0)?.unwrap_or_default();
+    let arguments = utility_parameters::resolve(source.clone(), &query, values);
+    utility_parameters::substitute(text, source, &arguments, here)
+}
+
 /// Runs a function in SQL, statement by statement: the types of the last one's columns, and its rows.
 pub(crate) fn run_sql(
     calls: &Calls<'_, '_>,
@@ -456,7 +522,11 @@ pub(crate) fn run_sql(
     let running = calls.here.calls();
     let key = (function, calls.changes());
     let known = running.scripts.borrow().get(&key).cloned();
-    let script = known.map_or_else(|| script(calls.here.now(), function).map(Rc::new), Ok)?;
+    let marked = |mut script: rupg_analyze::Script| {
+        script.statements.iter_mut().for_each(|(node, _)| _ = c_collation::mark(node));
+        Rc::new(script)
+    };
+    let script = known.map_or_else(|| script(calls.here.now(), function).map(marked), Ok)?;
     running.scripts.borrow_mut().insert(key, Rc::clone(&script));
     let is_standard =
         calls.here.now().shared_names()?.catalog().function(function).is_some_and(|own| own.src.is_empty());
@@ -468,7 +538,8 @@ pub(crate) fn run_sql(
         };
         if !script.planned(at) {
             let (node, text) = &script.statements[at];
-            calls.utility(node, text, &mut Vec::new()).map_err(context)?;
+            let text = with_sql_arguments(calls.here.now(), function, text, (types, arguments)).map_err(context)?;
+            calls.utility(node, &text, &mut Vec::new()).map_err(context)?;
             continue;
         }
         let key = (function, types.to_vec(), at, calls.changes());

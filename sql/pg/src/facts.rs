@@ -45,8 +45,6 @@ pub struct Facts {
     pub user: User,
     /// The database.
     pub database: String,
-    /// What [`crate::types::learn`] knows it by.
-    pub database_id: u32,
     /// The schemas of `search_path` that exist, with `pg_catalog` only where that is not the first.
     pub schemas: Vec<String>,
     /// When the transaction began, in microseconds since 2000-01-01 UTC.
@@ -72,7 +70,6 @@ impl Default for Facts {
             text_search: languages::DEFAULT,
             user: User::default(),
             database: "postgres".to_owned(),
-            database_id: 0,
             schemas: vec!["public".to_owned()],
             transaction_start: 0,
             clock: None,

@@ -190,10 +190,6 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
 pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     let word = || text.trim().trim_start_matches(['+', '-']);
     number_syntax::check_number(oid, text)?;
-    if oid == rupg_types::oid::INTERVAL && word().eq_ignore_ascii_case("infinity") {
-        let message = format!("invalid input syntax for type interval: \"{text}\"");
-        return Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message));
-    }
     if oid == rupg_types::oid::OID
         && word().starts_with('0')
         && let Ok(number) = text.trim().parse::<i128>()
@@ -212,6 +208,18 @@ pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value
         rupg_exec::check_input(call.ret, &value, call.session)?;
     }
     Ok(value)
+}
+
+/// The difference of timestamps, and a multiple of an interval: 22008 where later versions give an infinite interval.
+pub(crate) fn check_finite(arguments: &[Value]) -> Result<Option<Value>> {
+    let message = arguments.iter().find_map(|argument| match argument {
+        Value::Timestamp(i64::MIN | i64::MAX) | Value::TimestampTz(i64::MIN | i64::MAX) => {
+            Some("cannot subtract infinite timestamps")
+        }
+        Value::Float8(factor) if factor.is_infinite() => Some("interval out of range"),
+        _ => None,
+    });
+    message.map_or(Ok(None), |message| Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, message)))
 }
 
 /// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.

@@ -422,7 +422,13 @@ impl rupg_analyze::Env for Here<'_> {
         self.facts.database.clone()
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
-        crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)
+        let value = crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)?;
+        // A stored definition is read without a user. It must stay readable when a domain gets a constraint.
+        if self.facts.user.authority.is_some() {
+            crate::compat::nested_domains::check_literal(oid, &value, self)?;
+            crate::compat::later_syntax::check_path(&value)?;
+        }
+        Ok(value)
     }
     fn catalog(&self) -> Option<&Catalog> {
         self.names().map(|names| &**names.catalog())

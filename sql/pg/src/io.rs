@@ -1,7 +1,5 @@
 //! Values outside of statements: text and binary forms of a type, and texts that name one.
 
-use std::sync::Arc;
-
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
@@ -20,10 +18,9 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
     types::shown_with(oid, type_mod, &calls::about(&Facts::default(), oid))
 }
 
-/// The type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
+/// The built-in type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
 pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
-    let names = types::names(facts.database_id).unwrap_or_else(|| Arc::new(Names::new()));
-    named_among(text, &names, facts)
+    named_among(text, &Names::new(), facts)
 }
 
 /// The same among the built-in types and those of `names`.

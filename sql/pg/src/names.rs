@@ -4,7 +4,7 @@
 //! row type that they are told of for good. [`Names::relation`] tells which object an oid means.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, LazyLock, OnceLock},
 };
 
@@ -30,6 +30,8 @@ pub struct Names {
     types: OnceLock<Vec<SessionType>>,
     /// The names before the tables that were added last.
     before_tables: Option<Arc<Names>>,
+    /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
+    c_columns: BTreeSet<(u32, usize)>,
 }
 
 /// A column of a new table.
@@ -99,12 +101,6 @@ impl Names {
         languages::add(names.catalog_mut()).expect("nothing has the names of the languages yet");
         names.catalog_mut().set_next_oid(others);
         names
-    }
-    /// All schemas, `public` first.
-    pub fn schemas(&self) -> Vec<String> {
-        let made = self.catalog.schemas().filter(|schema| aliases::object_of(schema.oid).is_none());
-        let made = made.map(|schema| schema.name.clone());
-        std::iter::once("public".to_owned()).chain(made).collect()
     }
 
     /// Adds the [alias schemas](aliases) of a bound text.
@@ -253,6 +249,15 @@ impl Names {
     /// The view with this oid has a boolean option on: `security_barrier`, `security_invoker`.
     pub fn view_has_option(&self, view: u32, option: &str) -> bool {
         self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
+    }
+
+    /// Gives the collation "C" to the visible column at a position, from 0, of the table with this id.
+    pub fn set_c_collation(&mut self, id: u32, at: usize) {
+        self.c_columns.insert((oid_of(id), at));
+    }
+
+    pub(crate) fn has_c_collation(&self, relation: u32, at: usize) -> bool {
+        self.c_columns.contains(&(relation, at))
     }
 
     /// How many columns a table has.

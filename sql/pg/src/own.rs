@@ -4,7 +4,7 @@
 //! A call of PostgreSQL's function becomes a call of ours, which stands in `pg_proc` under an oid of its own and is run by `call`. A
 //! new one is one line of `FUNCTIONS`.
 
-use std::sync::Once;
+use std::{borrow::Cow, sync::Once};
 
 use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
@@ -18,7 +18,7 @@ use rupg_types::{
 
 use crate::{
     Host, Names, SqlState, check_table,
-    compat::{column_definitions, nested_domains, number_syntax, regex_locale},
+    compat::{c_collation, column_definitions, nested_domains, number_syntax, regex_locale, text_search},
     extensions, fifteen, interrupt,
     json_rows::{self, FORMS, Form},
     json_subscripts,
@@ -50,6 +50,10 @@ enum Run {
     Caseless,
     /// Unchanged, but for the pattern: see [`regex_locale`].
     Regex,
+    /// With folded texts: see [`text_search`].
+    TextSearch,
+    /// By [`match_array`].
+    MatchArray,
     /// From the values, their types and the settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// An aggregate of two variables, or a function of its state.
@@ -77,7 +81,7 @@ pub(crate) const UNNEST: u32 = 2331;
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
-    (MATCH_ARRAY, Run::Called(match_array)),
+    (MATCH_ARRAY, Run::MatchArray),
     (NUMBER_INPUT, Run::Called(fifteen::number_input)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
@@ -100,6 +104,10 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (2580, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "double precision"))),
     (1172, Run::Fifteen(|arguments| fifteen::interval_field(arguments, false))),
     (6204, Run::Fifteen(|arguments| fifteen::interval_field(arguments, true))),
+    (1188, Run::Fifteen(fifteen::check_finite)),
+    (2031, Run::Fifteen(fifteen::check_finite)),
+    (1618, Run::Fifteen(fifteen::check_finite)),
+    (1624, Run::Fifteen(fifteen::check_finite)),
     (3082, Run::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Run::Called(nested_domains::check)),
     (check_table::OID, Run::SessionSet(check_table::faults)),
@@ -107,7 +115,7 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (3424, Run::SessionSet(partition_tree::root)),
     (3425, Run::SessionSet(partition_tree::ancestors)),
     (UNNEST, Run::Set(elements)),
-    (LOWER, Run::Text(str::to_lowercase)),
+    (LOWER, Run::Text(|text| text.chars().map(text_search::lower).collect())),
     (871, Run::Text(|text| text.chars().map(upper).collect())),
     (872, Run::Text(capitalized)),
     (
@@ -149,7 +157,17 @@ fn replacement(function: u32) -> Option<Run> {
             (regression::AGGREGATES.contains(&function) || regression::has_state(function)).then_some(Run::Regression)
         })
         .or_else(|| sizes::estimate(function).map(Run::Sized))
-        .or_else(|| regex_locale::takes_pattern(function).then_some(Run::Regex))
+        .or_else(|| (regex_locale::takes_pattern(function) || regex_locale::takes_path(function)).then_some(Run::Regex))
+        .or_else(|| text_search::input_of(function).map(|_| Run::TextSearch))
+}
+
+/// The function is a replacement whose result depends on the collation of its arguments.
+pub(crate) fn uses_collation(function: u32) -> bool {
+    let oid = original(function);
+    is_own(function)
+        && (oid == MATCH_ARRAY
+            || regex_locale::takes_pattern(oid)
+            || matches!(replacement(oid), Some(Run::Text(_) | Run::Caseless)))
 }
 
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
@@ -237,10 +255,12 @@ pub(crate) fn register() {
             // A call by name means PostgreSQL's, where the engine has it; otherwise this one.
             let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Regex | Run::Regression));
-            // PL/pgSQL folds constants before `put_in` runs, so it must find the functions that depend on the locale by name.
-            let uses_locale =
-                matches!(replacement(row.oid), Some(Run::Text(_))) || (row.name.starts_with("regexp_") && !row.retset);
-            let (name, namespace) = if is_known && !uses_locale { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            // PL/pgSQL folds constants before `put_in` runs, so it must find the functions with other results by name.
+            let differs =
+                matches!(replacement(row.oid), Some(Run::Text(_) | Run::TextSearch | Run::Fifteen(_) | Run::Regex))
+                    || regex_locale::takes_pattern(row.oid);
+            let (name, namespace) =
+                if is_known && (!differs || row.retset) { ("", row.namespace) } else { (row.name, NAMESPACE) };
             builtin::add_system_proc(ProcRow {
                 oid: row.oid + OWN_FUNCTIONS,
                 lang: HANDED_OUT,
@@ -368,7 +388,10 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         return Ok(values);
     }
     let oid = original(function);
-    let arguments = &*regex_locale::arguments(oid, arguments)?;
+    let (arguments, is_c) = c_collation::of_call(function, arguments);
+    let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
+    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = &*arguments;
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
@@ -378,6 +401,9 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         None => newer().map(|value| vec![value]),
     };
     let value = match replacement(oid) {
+        Some(Run::Text(_) | Run::Caseless) if is_c => newer()?,
+        Some(Run::MatchArray) => match_array(call, arguments, is_c)?,
+        Some(Run::TextSearch) => text_search::call(oid, call, arguments)?,
         Some(Run::Regex) => return unchanged(),
         Some(Run::Set(run)) => return run(arguments),
         Some(Run::SessionSet(run)) => return run(arguments, around.host),
@@ -416,6 +442,8 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Amended(_)
         | Run::Caseless
         | Run::Regex
+        | Run::TextSearch
+        | Run::MatchArray
         | Run::Sized(_)
         | Run::Called(_)
         | Run::Regression
@@ -487,7 +515,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 }
 
 /// `text op ANY (patterns)` or `ALL`. The arguments are both operands, the operator's function, and true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -499,10 +527,11 @@ fn match_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             continue;
         };
         let mut pair = [text.clone(), pattern.clone()];
-        if ILIKE.contains(function) {
+        if ILIKE.contains(function) && !is_c {
             pair = pair.each_ref().map(lowered);
         }
-        if kernel(call, &regex_locale::arguments(*function, &pair)?)? == Value::Bool(*any) {
+        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }
     }
@@ -521,7 +550,7 @@ fn upper(letter: char) -> char {
 fn capitalized(text: &str) -> String {
     let mut inside = false;
     let letter = |letter: char| {
-        let next = if inside { letter.to_lowercase().next().unwrap_or(letter) } else { upper(letter) };
+        let next = if inside { text_search::lower(letter) } else { upper(letter) };
         inside = letter.is_alphanumeric();
         next
     };

@@ -7,10 +7,11 @@ use rupg_sql::{Lexer, nodes::Node, token};
 
 use crate::{
     compat::{
-        number_syntax,
+        later_syntax, number_syntax,
         source::{self, scope::Scope, text::Edits},
     },
     lists,
+    walk::each_node,
 };
 
 pub use rupg_analyze::WriteKind;
@@ -26,6 +27,10 @@ pub struct Parsed {
     range: Range<usize>,
     /// [`Parsed::corrected`] may change the statement.
     has_candidates: bool,
+    /// Some expression has a COLLATE clause.
+    pub(crate) has_collate: bool,
+    /// The error for syntax that PostgreSQL 15 lacks. Stored definitions may have such syntax.
+    pub(crate) later_syntax: Option<Error>,
 }
 
 /// What a statement does.
@@ -60,7 +65,13 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>> {
         if let Some(mut node) = raw.stmt {
             lists::spell_out(&mut node);
             let has_candidates = source::has_candidates(&mut node);
-            statements.push(Parsed { node, text: Arc::clone(&text), range: start..end, has_candidates });
+            let (mut has_collate, mut later_syntax) = (false, None);
+            each_node(&mut node, &mut |part| {
+                has_collate |= matches!(part, Node::CollateClause(_));
+                later_syntax = later_syntax.take().or_else(|| later_syntax::refusal(part));
+            });
+            let (text, range) = (Arc::clone(&text), start..end);
+            statements.push(Parsed { node, text, range, has_candidates, has_collate, later_syntax });
         }
     }
     Ok(statements)

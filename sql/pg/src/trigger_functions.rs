@@ -5,7 +5,7 @@ use rupg_func::Session;
 use rupg_plpgsql::TriggerCall;
 use rupg_types::{Value, oid};
 
-use crate::parsed::not_yet;
+use crate::{compat::text_search, parsed::not_yet};
 
 /// `pg_proc.oid`
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
@@ -59,9 +59,9 @@ fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value
             document.extend([text, " "]);
         }
     }
-    let kernel = rupg_func::kernel(TO_TSVECTOR).ok_or_else(|| Error::internal("to_tsvector is missing"))?;
     let args = &[oid::REGCONFIG, oid::TEXT];
     let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
-    row[place(vector, &[oid::TSVECTOR], "tsvector")?] = kernel(&of_kernel, &[language, Value::Text(document)])?;
+    row[place(vector, &[oid::TSVECTOR], "tsvector")?] =
+        text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
     Ok(row)
 }

@@ -5,9 +5,9 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeMap,
+    collections::BTreeSet,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, OnceLock, PoisonError, RwLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -17,7 +17,8 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 use rupg_types::Value;
 
 use crate::{
-    Facts, Names,
+    Names,
+    compat::early_folding,
     extensions::base_type,
     fifteen,
     oids::{self, object_of},
@@ -26,18 +27,38 @@ use crate::{
 
 pub use rupg_pgcatalog::builtin::TypeRow;
 
-/// Types that users have made, of all statements so far, with their databases: values are read and shown also where no statement is.
-static LEARNED: RwLock<Vec<(u32, SessionType)>> = RwLock::new(Vec::new());
+/// The types of users in one version of one database's catalog.
+pub struct TypeSet {
+    /// Unique and even.
+    id: u64,
+    database: u32,
+    names: Arc<Names>,
+    /// Without functions and operators. The order matters: the row of an extension's type hides a later row.
+    types: Vec<SessionType>,
+    oids: BTreeSet<u32>,
+}
 
-/// The catalogs that have them, by database: the fields of composite types are there.
-static CATALOGS: RwLock<BTreeMap<u32, Arc<Names>>> = RwLock::new(BTreeMap::new());
+/// The types of all sets. Values are also read outside of sessions, and after their type has been dropped.
+struct Registry {
+    /// The database of each type, and the form that was learned last.
+    types: Vec<(u32, SessionType)>,
+    /// The set that was learned last is the last one.
+    sets: Vec<Weak<TypeSet>>,
+}
 
-/// Counts what was learned, from 1.
+static REGISTRY: RwLock<Registry> = RwLock::new(Registry { types: Vec::new(), sets: Vec::new() });
+
+/// Returns the set that the running session sees; `None` outside of sessions.
+pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
+
+static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
+
+/// Grows with each new set and each change of the registry. Always odd, unlike the id of a set.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
-    /// Which generation the thread looks types up in; 0 for those of a statement.
-    static USED: Cell<u64> = const { Cell::new(0) };
+    /// The registry's generation and the session's set that the thread looks types up in. Zeros for the types of a statement.
+    static USED: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
     /// How often the thread has been given another set of types and functions.
     static SWITCHES: Cell<u64> = const { Cell::new(0) };
 }
@@ -59,7 +80,8 @@ pub(crate) fn restoring<'a, T>(names: impl FnOnce() -> Option<&'a Names>, work: 
 
 pub(crate) fn use_types(mut types: Vec<SessionType>) {
     types.extend(regression::aggregates(oids::OWN_FUNCTIONS));
-    USED.set(0);
+    types.extend(early_folding::operators());
+    USED.set((0, 0));
     SWITCHES.set(SWITCHES.get() + 1);
     builtin::use_session_types(types);
 }
@@ -67,86 +89,113 @@ pub(crate) fn use_types(mut types: Vec<SessionType>) {
 impl Names {
     /// No relation, and the types that users have made in a database.
     pub fn with_types(database: u32) -> Self {
-        names(database).map_or_else(Names::new, Arc::unwrap_or_clone)
+        find_set(|set| set.database == database).map_or_else(Names::new, |set| Names::clone(&set.names))
     }
 }
 
-/// Remembers the types of these names, which are those of a database. A type is as it was last learned.
-pub fn learn(database: u32, names: &Names) {
-    let oid = |known: &SessionType| match known {
-        SessionType::Domain(domain) => Some(domain.rows.oid),
-        SessionType::Row(row) => Some(row.oid),
-        SessionType::Enum(made) => Some(made.oid),
-        SessionType::Range(range) => Some(range.oid),
+/// The oid and the name of a type; `None` for a function or an operator.
+fn identity(known: &SessionType) -> Option<(u32, &str)> {
+    match known {
+        SessionType::Domain(domain) => Some((domain.rows.oid, domain.rows.name.as_str())),
+        SessionType::Row(row) => Some((row.oid, row.name.as_str())),
+        SessionType::Enum(made) => Some((made.oid, made.name.as_str())),
+        SessionType::Range(range) => Some((range.oid, range.name.as_str())),
         _ => None,
-    };
-    let mut learned = LEARNED.write().unwrap_or_else(PoisonError::into_inner);
-    let name = |known: &SessionType| match known {
-        SessionType::Domain(domain) => Some(domain.rows.name.clone()),
-        SessionType::Row(row) => Some(row.name.clone()),
-        SessionType::Enum(made) => Some(made.name.clone()),
-        SessionType::Range(range) => Some(range.name.clone()),
-        _ => None,
-    };
-    let is_there = |known: &SessionType| names.types().iter().any(|there| oid(there) == oid(known));
-    for new in names.types().iter().filter(|new| oid(new).is_some_and(|oid| object_of(oid).is_some())) {
-        // One that is gone leaves its name to the new one.
-        learned.retain(|(of, known)| {
-            oid(known) != oid(new) && (*of != database || name(known) != name(new) || is_there(known))
-        });
-        learned.push((database, new.clone()));
     }
-    let mut catalogs = CATALOGS.write().unwrap_or_else(PoisonError::into_inner);
-    catalogs.insert(database, Arc::new(names.clone()));
-    drop(catalogs);
-    GENERATION.fetch_add(1, Ordering::Release);
 }
 
-/// What names mean in a database where no statement is: types only.
-pub(crate) fn names(database: u32) -> Option<Arc<Names>> {
-    CATALOGS.read().unwrap_or_else(PoisonError::into_inner).get(&database).cloned()
+impl TypeSet {
+    /// The types of `names`, which are those of the database with this id.
+    pub fn new(database: u32, names: Names) -> Self {
+        let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
+        let types = Vec::from_iter(names.types().iter().filter(is_type).cloned());
+        let oids = types.iter().filter_map(identity).map(|(oid, _)| oid).collect();
+        TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
+    }
+
+    /// The set has a form of this type.
+    fn contains(&self, known: &SessionType) -> bool {
+        identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
+    }
+
+    /// The rows of the types that the object with this id consists of, each with the name that messages show.
+    pub fn rows(&self, id: u32) -> Vec<(&'static TypeRow, String)> {
+        if USED.replace((0, self.id)) != (0, self.id) {
+            SWITCHES.set(SWITCHES.get() + 1);
+            builtin::use_session_types(self.types.clone());
+        }
+        let rows = oids::of_object(id).filter_map(builtin::type_by_oid);
+        rows.map(|row| (row, rupg_analyze::types::name(row.oid))).collect()
+    }
 }
 
-/// The same in the database that has this type; in any other for one of PostgreSQL's.
+/// Adds a set to the registry. A session prefers the set that `lookup` returns.
+pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
+    SESSION_LOOKUP.get_or_init(|| lookup);
+    let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+    let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
+    live.push(Arc::clone(set));
+    // A dropped type is forgotten once its name is taken again.
+    let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
+    registry.types.retain(|(database, known)| {
+        let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
+        !set.contains(known) && (!is_replaced || live.iter().any(|other| other.contains(known)))
+    });
+    registry.types.extend(set.types.iter().map(|known| (set.database, known.clone())));
+    registry.sets = live.iter().map(Arc::downgrade).collect();
+    GENERATION.fetch_add(2, Ordering::Release);
+}
+
+fn session_set() -> Option<Arc<TypeSet>> {
+    SESSION_LOOKUP.get().and_then(|lookup| lookup())
+}
+
+/// The session's set if it `fits`, otherwise the last such set of the registry.
+fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
+    session_set().filter(|set| fits(set)).or_else(|| {
+        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+        registry.sets.iter().rev().filter_map(Weak::upgrade).find(|set| fits(set))
+    })
+}
+
+/// The names that have this type; any names for a type that no user has made.
 pub(crate) fn names_of(oid: u32) -> Option<Arc<Names>> {
-    let catalogs = CATALOGS.read().unwrap_or_else(PoisonError::into_inner);
-    let own = catalogs.values().find(|names| catalogs.len() == 1 || names.catalog().type_by_oid(oid).is_some());
-    own.or_else(|| catalogs.values().next()).cloned()
+    let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
+    set.map(|set| Arc::clone(&set.names))
 }
 
-/// Changes whenever a type is learned.
+/// Differs whenever the types that the caller sees differ.
 pub fn generation() -> u64 {
-    GENERATION.load(Ordering::Acquire)
+    session_set().map_or_else(|| GENERATION.load(Ordering::Acquire), |set| set.id)
 }
 
-/// What was learned.
-pub(crate) fn learned() -> Vec<SessionType> {
-    LEARNED.read().unwrap_or_else(PoisonError::into_inner).iter().map(|(_, known)| known.clone()).collect()
-}
-
-/// Has this thread know them.
+/// Has this thread know the session's types, and behind them all others of the registry.
 pub(crate) fn use_learned() {
-    let newest = GENERATION.load(Ordering::Acquire);
-    if USED.replace(newest) == newest {
+    let set = session_set();
+    let wanted = (GENERATION.load(Ordering::Acquire), set.as_ref().map_or(0, |set| set.id));
+    if USED.replace(wanted) == wanted {
         return;
     }
+    let mut types = Vec::from_iter(set.iter().flat_map(|set| set.types.iter().cloned()));
+    for (_, known) in &REGISTRY.read().unwrap_or_else(PoisonError::into_inner).types {
+        if set.as_ref().is_none_or(|set| !set.contains(known)) {
+            types.push(known.clone());
+        }
+    }
     SWITCHES.set(SWITCHES.get() + 1);
-    builtin::use_session_types(learned());
+    builtin::use_session_types(types);
 }
 
 /// The labels of the enum that an object is, in their order, with their oids.
 pub fn labels(id: u32) -> Option<(u32, Vec<(u32, String)>)> {
-    let learned = LEARNED.read().unwrap_or_else(PoisonError::into_inner);
-    learned.iter().find_map(|(_, known)| match known {
+    let of_enum = |known: &SessionType| match known {
         SessionType::Enum(made) if object_of(made.oid) == Some(id) => Some((made.oid, made.labels.clone())),
         _ => None,
+    };
+    session_set().and_then(|set| set.types.iter().find_map(of_enum)).or_else(|| {
+        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+        registry.types.iter().find_map(|(_, known)| of_enum(known))
     })
-}
-
-/// The rows of the types that an object is: itself and its array.
-pub fn of_object(id: u32) -> Vec<&'static TypeRow> {
-    use_learned();
-    oids::of_object(id).filter_map(builtin::type_by_oid).collect()
 }
 
 /// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 15 has.
@@ -227,11 +276,4 @@ pub(crate) fn shown_with(oid: u32, type_mod: i32, session: &dyn Session) -> Stri
         Some(Ok(Value::Text(name))) => name,
         _ => shown(oid),
     }
-}
-
-/// Facts by which a type of a database is found in whatever schema it is.
-pub fn everywhere(database: u32) -> Facts {
-    let known = names(database);
-    let schemas = known.map_or_else(|| Facts::default().schemas, |names| names.schemas());
-    Facts { schemas, database_id: database, ..Facts::default() }
 }

@@ -137,7 +137,11 @@ fn change_objects(
     let mut trial = CatalogSnapshot::clone(&catalog);
     objects.iter().for_each(|new| trial.put_object(Arc::clone(new)));
     check_apart(&trial, changed)?;
-    let has_new_names = |id: &u32| parsed.renames() || names[0].columns_of_view(*id) != names[1].columns_of_view(*id);
+    let has_new_names = |id: &u32| {
+        parsed.renames()
+            || names[0].attributes(*id) != names[1].attributes(*id)
+            || names[0].columns_of_view(*id) != names[1].columns_of_view(*id)
+    };
     let mut dependents =
         Dependents::of(&catalog, names::with_users(changed.iter().copied().filter(has_new_names), &catalog));
     dependents.objects.retain(|id| !changed.contains(id));

@@ -35,6 +35,14 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
     Ok(ColumnType { pg_type, type_mod })
 }
 
+/// The type of a parameter of PREPARE, from its source text. 42704, 0A000 for the row type of a table.
+pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> {
+    let names = names::for_definition(text, catalog)?;
+    let facts = pg::Facts { schemas: catalog.schemas(), ..pg::Facts::default() };
+    let (oid, _) = pg::io::named_among(text, &names, &facts).map_err(|error| error.with_position(None))?;
+    PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type {text} of a parameter")))
+}
+
 /// The type of an existing column, for a new column.
 pub fn of(column_type: ColumnType) -> TypeName {
     TypeName::Resolved(column_type.pg_type.oid(), column_type.type_mod)

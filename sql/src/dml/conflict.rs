@@ -25,6 +25,8 @@ pub struct Arbiters {
     pub key: bool,
     /// Ids of unique indexes.
     pub indexes: Vec<u32>,
+    /// A deferrable constraint follows these: 55000 for a row that conflicts with none of them.
+    pub has_deferrable: bool,
 }
 
 impl Arbiters {
@@ -43,6 +45,7 @@ impl Arbiters {
         Arbiters {
             key: member.primary_key.is_some() && wanted.contains(&names(member, member.key.clone())),
             indexes: unique.map(|index| index.id).collect(),
+            has_deferrable: self.has_deferrable,
         }
     }
 }
@@ -80,6 +83,11 @@ pub async fn meet(
         match (updates, there) {
             (false, there) if again || there.is_some() => continue,
             (true, _) if again => return Err(twice()),
+            (_, None) if by.has_deferrable => {
+                let message =
+                    "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
             (_, None) => met.fresh.push((at, row)),
             (_, Some((key, value))) => {
                 let old = target.codec.decode(&key, &value)?;

@@ -101,6 +101,7 @@ impl Expression {
         if let Some(table) = table {
             let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
             names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
+            names::add_collations(&mut names, table);
         }
         if let Some(column) = column {
             names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;

@@ -7,7 +7,7 @@ use std::{
 
 use catalog::{
     CatalogSnapshot, Sequence, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     expression, learned,
     name::quoted,
     names,
@@ -346,21 +346,15 @@ impl RowChange {
         let (_, table) = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;
         table.check_changeable()?;
         let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
-        let waits = |conflict: &pg::Conflict| {
-            table.indexes.iter().any(|index| index.is_deferrable() && conflict.arbiters.contains(&index.name))
-        };
-        if write.conflict.as_ref().is_some_and(waits) {
-            return Err(SqlError::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",
-            ));
-        }
         let arbiters = |conflict: pg::Conflict| {
             let is_named = |name: &String| conflict.arbiters.contains(name);
             let special = table.special_indexes.iter().filter(|index| is_named(&index.name)).map(|index| index.id);
             let key = table.primary_key.as_ref().is_some_and(is_named);
-            let indexes = table.indexes.iter().filter(|index| is_named(&index.name)).map(|index| index.id);
-            (Arbiters { key, indexes: indexes.chain(special).collect() }, conflict.updates)
+            let indexes = table.indexes.iter().filter(|index| is_named(&index.name));
+            let deferrable = indexes.clone().filter(|index| index.is_deferrable()).map(|index| index.id).min();
+            let ids = indexes.map(|index| index.id).chain(special);
+            let indexes = ids.filter(|id| deferrable.is_none_or(|first| *id < first)).collect();
+            (Arbiters { key, indexes, has_deferrable: deferrable.is_some() }, conflict.updates)
         };
         let members = families.get(&write.table).filter(|_| write.descends);
         let members = members.map_or_else(|| vec![write.table], Vec::clone);

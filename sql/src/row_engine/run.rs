@@ -117,7 +117,6 @@ pub fn facts(plan: &RowPlan, settings: &FormatSettings, now_us: i64, backend: &B
     pg::Facts {
         user: pg::User::of(Arc::<CatalogSnapshot>::clone(&plan.catalog)),
         database: backend.database.name.clone(),
-        database_id: backend.database.id,
         pid: backend.pid as i32,
         schemas: pg::authority::Authority::schemas(&*plan.catalog),
         ..values::facts(settings, now_us)
@@ -436,6 +435,7 @@ impl<'s> Run<'s> {
             drop(shared);
             drop(done.send(computed));
         };
+        let work = catalog::learned::in_same_session(work);
         #[allow(clippy::disallowed_methods, reason = "the simulator stands still while the thread computes")]
         match &runtime {
             Some(runtime) => drop(runtime.spawn_blocking(work)),

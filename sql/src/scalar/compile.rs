@@ -172,7 +172,7 @@ impl<'a> Compiler<'a> {
                 Ok(typed(Scalar::And(Box::new(above.scalar), Box::new(below.scalar)), PgType::Bool))
             }
             Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
-                let to = type_names::column_type(data_type)?;
+                let to = type_names::column_type(data_type).map_err(|_| Refusal::Unknown)?;
                 self.cast(expr, to)
             }
             Expr::Function(function) => self.function(function),

@@ -294,7 +294,10 @@ impl Session {
             PlanKind::Define(tag) => self.schema_change(SchemaStatement::Define(text, tag), false).await?,
 
             PlanKind::CreateAs(_) if !prepared.plan.param_types.is_empty() => {
-                return Err(SqlError::unsupported("CREATE TABLE AS with a parameter of a function"));
+                return Err(SqlError::new(
+                    SqlState::UNDEFINED_PARAMETER,
+                    format!("there is no parameter ${}", prepared.plan.param_types.len()),
+                ));
             }
             PlanKind::CreateAs(create) => self.create_as(&create, (&[], &[]), false).await?,
 

@@ -396,7 +396,9 @@ impl Session {
     /// PREPARE.
     pub(super) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<Running> {
         let InnerStatement { sql, at, command } = &prepare.inner;
-        let prepared = self.prepare_command(sql.clone(), command.clone(), prepare.types.clone());
+        let catalog = self.snapshot();
+        let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
+        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(text))?;
         Ok(Running::done("PREPARE"))
     }
@@ -584,6 +586,7 @@ impl Session {
     /// Makes a statement's changes those of the transaction.
     fn keep_changes(&mut self, pending: Pending) -> SqlResult<()> {
         self.schema_changes += 1;
+        catalog::learned::learn(&pending.catalog);
         let open = self.open(false)?;
         // Also when nothing is left of what the transaction had changed.
         if open.pending.is_some() || !pending.changes.is_empty() {

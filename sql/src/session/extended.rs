@@ -63,6 +63,7 @@ impl Session {
 
     /// A statement that was read; one of the session's own has no plan.
     pub(super) fn prepare_read(&mut self, sql: String, read: Read, declared: Vec<PgType>) -> SqlResult<Prepared> {
+        self.rebase();
         let own = match read {
             Read::Command(command) => return self.prepare_command(sql, command, declared),
             Read::Own(own) => own,

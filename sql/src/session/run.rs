@@ -79,8 +79,8 @@ impl Session {
     /// [`Self::facts`] with the search path and the user of `catalog`.
     pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::Facts {
         let (schemas, user) = (catalog.schemas(), pg::User::of(catalog));
-        let (database, database_id) = (self.backend.database.name.clone(), self.backend.database.id);
-        pg::Facts { schemas, user, database, database_id, ..values::facts(&self.settings.format, self.now_us()) }
+        let database = self.backend.database.name.clone();
+        pg::Facts { schemas, user, database, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
     /// When the transaction began, or would.

@@ -183,6 +183,7 @@ impl Session {
             open.savepoints[at].schema = schema?;
         }
         self.rebase();
+        catalog::learned::learn(&self.snapshot());
         Ok(())
     }
 }

@@ -200,6 +200,7 @@ impl Session {
             && pending.base_version != current.version
         {
             Arc::make_mut(pending).rebase(&current);
+            learned::learn(&pending.catalog);
         }
     }
 
@@ -587,6 +588,7 @@ impl Session {
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.transaction.cursors.lock().close_since(0);
+        learned::end_transaction();
         self.backend.ends();
         self.backend.cancel.memory().reset();
         self.backend.advisory.ends();

@@ -8,9 +8,8 @@ use pg::{
     Inner,
     copy::{Said, SaidOption},
 };
-use sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
 
-use super::{Command, copy, parse_one, type_names};
+use super::{Command, copy, parse_one};
 
 /// A statement in another one.
 #[derive(Clone, Debug)]
@@ -52,8 +51,8 @@ impl ExplainStatement {
 pub struct PrepareStatement {
     /// The name that EXECUTE says.
     pub name: String,
-    /// The types of its parameters, as far as they were said.
-    pub types: Vec<PgType>,
+    /// The declared types of its parameters, as source text.
+    pub types: Vec<String>,
     /// What is prepared.
     pub inner: InnerStatement,
 }
@@ -106,14 +105,7 @@ fn check_option(option: &SaidOption, analyze: bool) -> SqlResult<()> {
 /// Parses a PREPARE.
 pub fn prepare(sql: &str) -> SqlResult<PrepareStatement> {
     let prepare = pg::Prepare::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    let types = prepare.types.iter().map(|text| {
-        let parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text);
-        let data_type = parser.and_then(|mut parser| parser.parse_data_type());
-        let data_type = data_type.map_err(|_| SqlError::unsupported(format!("the type {text} of a parameter")))?;
-        type_names::column_type(&data_type).map(|column_type| column_type.pg_type)
-    });
-    let types = types.collect::<SqlResult<_>>()?;
-    Ok(PrepareStatement { name: prepare.name, types, inner: InnerStatement::parse(prepare.statement)? })
+    Ok(PrepareStatement { name: prepare.name, types: prepare.types, inner: InnerStatement::parse(prepare.statement)? })
 }
 
 #[cfg(test)]

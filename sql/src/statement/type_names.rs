@@ -1,7 +1,6 @@
 //! Type names of the parser as PostgreSQL types.
 
 use catalog::{
-    database,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
@@ -14,7 +13,7 @@ use sqlparser::{
 
 use super::{identifier::folded, parse::MAX_DEPTH};
 
-/// The type a name means. 42704 for none, 0A000 for one of PostgreSQL's that has to wait.
+/// The built-in type that a name means. 42704 for none, 0A000 for one of PostgreSQL's that has to wait.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
     use DataType as D;
     Ok(match data_type {
@@ -54,7 +53,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
 
 /// A type that the parser's words are not needed for. 42704.
 fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
-    let (oid, type_mod) = pg::io::named(name, &pg::types::everywhere(database::current()))?;
+    let (oid, type_mod) = pg::io::named(name, &pg::Facts::default())?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined(name))?;
     Ok(ColumnType { pg_type, type_mod })
 }

@@ -46,6 +46,31 @@ pub enum RenameMode {
     Aliases,
 }
 
+/// Gives each row within a value the attributes that its type has in the `new` catalog. An added attribute is NULL.
+fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
+    let Some(row) = old.type_by_oid(of) else { return };
+    match (&row.domain, value) {
+        (Some(domain), value) => follow_attributes(domain.base, value, old, new),
+        (_, Value::Array(array)) => {
+            array.values.iter_mut().flatten().for_each(|element| follow_attributes(row.element, element, old, new));
+        }
+        (_, Value::Record(record)) => {
+            let Some((before, after)) = old.relation(row.relation).zip(new.relation(row.relation)) else { return };
+            let mut fields = std::mem::take(&mut record.types).into_iter().zip(std::mem::take(&mut record.values));
+            for (at, column) in after.columns.iter().enumerate() {
+                let kept = before.columns.get(at).filter(|column| !column.dropped).and_then(|_| fields.next());
+                let (of, mut field) = kept.unwrap_or((column.ty, Value::Null));
+                if !column.dropped {
+                    follow_attributes(of, &mut field, old, new);
+                    record.types.push(of);
+                    record.values.push(field);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Rewrites one text.
 pub(super) struct Rewriter<'a> {
     pub source: Source<'a>,
@@ -219,7 +244,9 @@ impl<'a> Rewriter<'a> {
             // The analyser also reads the literals of the views that the text names.
             let is_own = |at: &usize| self.source.is_string(*at) && self.source.word(*at) == literal.text;
             let Some(at) = self.source.at(literal.location).filter(is_own) else { continue };
-            let text = here.output(literal.type_oid, &literal.value)?;
+            let mut value = literal.value.clone();
+            follow_attributes(literal.type_oid, &mut value, self.old, self.new.catalog());
+            let text = here.output(literal.type_oid, &value)?;
             self.references.fingerprint.constants.insert((literal.type_oid, text.clone()));
             texts.entry(at).or_default().insert(text);
             if let (Value::Oid(named), oid::REGCLASS | oid::REGPROC | oid::REGPROCEDURE) =

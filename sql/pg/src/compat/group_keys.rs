@@ -19,11 +19,14 @@ pub(crate) fn separate(query: &mut Query) {
     if query.grouping_sets.is_empty() {
         return;
     }
-    for (at, key) in query.group.iter().enumerate() {
-        let mut expr = query.targets[key.target].expr.clone();
-        while query.group[..at].iter().any(|earlier| query.targets[earlier.target].expr.same(&expr)) {
+    // An expression over such a key follows the first output column.
+    let mut keys = Vec::from_iter(query.group.iter().map(|key| key.target));
+    keys.sort_unstable();
+    for (at, key) in keys.iter().enumerate() {
+        let mut expr = query.targets[*key].expr.clone();
+        while keys[..at].iter().any(|earlier| query.targets[*earlier].expr.same(&expr)) {
             expr = Expr { kind: ExprKind::Coalesce(vec![expr.clone()]), ..expr };
         }
-        query.targets[key.target].expr = expr;
+        query.targets[*key].expr = expr;
     }
 }

@@ -6,7 +6,7 @@
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Value};
@@ -64,6 +64,14 @@ pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>,
     results
         .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))
         .try_for_each(|(of, value)| violation(of, value, session)?.map_or(Ok(()), Err))
+}
+
+/// Checks a literal during analysis. A constraint that calls a user's function cannot run then, and is left to [`put_in`].
+pub(crate) fn check_literal(of: u32, value: &Value, session: &dyn Session) -> Result<()> {
+    match check_results(std::iter::once((of, value)), session) {
+        Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(()),
+        result => result,
+    }
 }
 
 fn bounds(range: &Range) -> impl Iterator<Item = &Value> {

@@ -1,4 +1,6 @@
 //! Numbers with underscores or in other bases (`1_000`, `0x1F`) came with PostgreSQL 16. rupg reads them; PostgreSQL 15 does not.
+//!
+//! The same holds for infinite intervals, and for `+infinity` as a date or a timestamp.
 
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
@@ -8,6 +10,8 @@ use rupg_types::oid;
 
 use super::source::text::Tokens;
 use crate::extensions::base_type::forms::{fields, split_row};
+
+const INFINITY: &str = "infinity";
 
 /// A digit stands before an underscore, or a zero before the letter of a base.
 fn has_later_form(text: &str) -> bool {
@@ -39,26 +43,38 @@ fn part_type(of: u32) -> Option<u32> {
 
 /// The input of this type may contain such numbers.
 pub(crate) fn may_contain_numbers(of: u32) -> bool {
-    is_number(of) || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
+    is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
 }
 
-/// 22P02 for such an input of a type of numbers.
+/// 22P02 for such an input of a type of numbers, 22007 for such an infinity.
 pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
     if is_number(of) && has_later_form(text) {
         let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(of));
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+    }
+    let (name, word) = match of {
+        oid::INTERVAL => ("interval", Some(text.trim().trim_start_matches(['+', '-']))),
+        oid::DATE => ("date", text.trim().strip_prefix('+')),
+        oid::TIMESTAMP => ("timestamp", text.trim().strip_prefix('+')),
+        oid::TIMESTAMPTZ => ("timestamp with time zone", text.trim().strip_prefix('+')),
+        _ => return Ok(()),
+    };
+    if word.is_some_and(|word| word.eq_ignore_ascii_case(INFINITY)) {
+        let message = format!("invalid input syntax for type {name}: \"{text}\"");
+        return Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message));
     }
     Ok(())
 }
 
 /// The same for all numbers in an array, a range, a row or a domain. A malformed text is left to the input function.
 pub(crate) fn check_input(of: u32, text: &str, session: &dyn Session) -> Result<()> {
-    if !has_later_form(text) {
+    let is_infinity = |word: &[u8]| word.eq_ignore_ascii_case(INFINITY.as_bytes());
+    if !has_later_form(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {
         return Ok(());
     }
     let of = types::base(of);
     match part_type(of) {
-        Some(part) if is_number(part) => {
+        Some(part) if part_type(part).is_none() && !types::is_complex(part) => {
             text.split(|sign| "{}[](),\" ".contains(sign)).try_for_each(|number| check_number(part, number))
         }
         Some(part) => {

@@ -9,10 +9,8 @@
 use std::{borrow::Cow, collections::BTreeSet};
 
 use rupg_common::Result;
-use rupg_sql::token;
-use rupg_types::Value;
+use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPACE, PathItem, Value};
 
-use super::source::text::{Edits, Tokens};
 use crate::parsed::not_yet;
 
 /// Where a function finds its flags.
@@ -44,6 +42,9 @@ pub(crate) fn takes_pattern(function: u32) -> bool {
 
 /// The arguments of any function, with its pattern extended. 0A000 where no pattern can say the same.
 pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+    if takes_path(function) {
+        return path_arguments(arguments);
+    }
     let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flags_of(function), arguments) else {
         return Ok(Cow::Borrowed(arguments));
     };
@@ -66,18 +67,57 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
     Ok(Cow::Owned(changed))
 }
 
-/// Keeps PL/pgSQL from folding `'É' ~* 'é'` with rupg's own operator, by a call that is not immutable.
-pub(super) fn prevent_folding(tokens: &Tokens<'_>, edits: &mut Edits) {
-    let is_string = |at: usize| tokens.all.get(at).is_some_and(|found| found.kind == token::SCONST);
-    for at in (0..tokens.all.len()).filter(|at| is_string(*at) && !tokens.word(*at).is_ascii()) {
-        let at = if tokens.is(at + 1, &["::"]) && tokens.is(at + 2, &["text"]) { at + 2 } else { at };
-        let operator = at + 1 + usize::from(tokens.is(at + 1, &["not"]));
-        if tokens.is(operator, &["~", "~*", "!~", "!~*", "ilike"])
-            && (is_string(operator + 1) || tokens.is(operator + 1, &["any", "all"]))
-        {
-            edits.append(tokens, at, " || pg_catalog.concat('')".to_owned());
+/// The arguments of this function are a document, a `jsonpath` and perhaps variables: `jsonb_path_…`, `@?` and `@@`.
+pub(crate) fn takes_path(function: u32) -> bool {
+    matches!(function, 1177 | 1179 | 1180 | 2023 | 2030 | 4005..=4011)
+}
+
+/// Calls `see` for each item of a `jsonpath`, up to the first error.
+pub(super) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut PathItem) -> Result<()>) -> Result<()> {
+    for item in chain {
+        see(item)?;
+        let operands: Vec<&mut Vec<PathItem>> = match item {
+            PathItem::Binary(_, left, right) => vec![left, right],
+            PathItem::Unary(_, expr) | PathItem::LikeRegex { expr, .. } => vec![expr],
+            PathItem::IndexArray(all) => {
+                all.iter_mut().flat_map(|(from, to)| std::iter::once(from).chain(to)).collect()
+            }
+            _ => Vec::new(),
+        };
+        for operand in operands {
+            each_path_item(operand, see)?;
         }
     }
+    Ok(())
+}
+
+/// Extends the patterns of `like_regex` by the characters of the document, of the variables and of the path's strings.
+fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+    let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
+    let (mut subject, mut has_pattern) = (String::new(), false);
+    each_path_item(&mut path.expr, &mut |item| {
+        has_pattern |= matches!(item, PathItem::LikeRegex { .. });
+        if let PathItem::String(text) = item {
+            subject.push_str(text);
+        }
+        Ok(())
+    })?;
+    subject.extend(arguments.iter().filter(|_| has_pattern).filter_map(Value::as_str));
+    if subject.is_ascii() {
+        return Ok(Cow::Borrowed(arguments));
+    }
+    each_path_item(&mut path.expr, &mut |item| {
+        if let PathItem::LikeRegex { pattern, flags, .. } = item {
+            let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
+            let letters = letters.filter(|(bit, _)| *flags & *bit != 0).map(|(_, letter)| letter).collect();
+            *pattern = extended(pattern, letters, &subject)?;
+            *flags &= !(JSONPATH_REGEX_QUOTE | JSONPATH_REGEX_WSPACE);
+        }
+        Ok(())
+    })?;
+    let mut changed = arguments.to_vec();
+    changed[1] = Value::JsonPath(path);
+    Ok(Cow::Owned(changed))
 }
 
 fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {

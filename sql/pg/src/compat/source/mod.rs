@@ -16,7 +16,7 @@ use self::{
     scope::{RowVariable, Scope, is_star, strings},
     text::{Edits, Tokens},
 };
-use super::{function_alias, row_expansion, text_casts};
+use super::{function_alias, row_expansion, row_lists, text_casts};
 use crate::{lists::children, walk::each_node};
 
 /// The statements that a definition contains; any other statement itself.
@@ -73,6 +73,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     let mut all = Edits::default();
     text_casts::mark(text, scope.env, &mut all);
+    row_lists::spell_out(&Tokens::new(text), &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
         if let Some(Node::RawStmt(raw)) = statement
             && let Some(mut statement) = raw.stmt

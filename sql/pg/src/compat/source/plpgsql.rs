@@ -15,16 +15,18 @@ use super::{
     scope::{Columns, RowVariable, Scope},
     text::{Edits, Tokens},
 };
-use crate::compat::{regex_locale, text_casts};
+use crate::compat::{early_folding, row_assignment, row_lists, text_casts, utility_parameters};
 
-/// The column name of an expression that computes the statement of EXECUTE.
-pub(crate) const DYNAMIC_STATEMENT: &str = "statement of EXECUTE";
+/// The column name of an expression that computes the statement of EXECUTE. The row types of USING follow, 0 for other types.
+const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
 /// The same where the statement becomes a cursor: in FOR and OPEN.
-pub(crate) const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
+const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
+/// The column name of an expression of USING.
+pub(crate) const DYNAMIC_PARAMETER: &str = "parameter of EXECUTE";
 /// The size of [`PLAIN_BODIES`] at which it is emptied.
 const MAX_PLAIN_BODIES: usize = 4096;
 /// The tokens after which a statement of PL/pgSQL begins.
-const BEFORE_STATEMENT: [&str; 5] = [";", "begin", "then", "else", "loop"];
+pub(crate) const BEFORE_STATEMENT: [&str; 5] = [";", "begin", "then", "else", "loop"];
 
 thread_local! {
     /// Hashes of bodies whose queries need no correction under any catalog. A body is compiled again for each client statement.
@@ -44,14 +46,14 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     let mut edits = Edits::default();
     text_casts::mark(&function.src, env, &mut edits);
     let mut hasher = DefaultHasher::new();
-    function.src.hash(&mut hasher);
+    (&function.src, function.oid).hash(&mut hasher);
     if PLAIN_BODIES.with_borrow(|known| known.contains(&hasher.finish())) {
         return edits.apply(&function.src);
     }
     let tokens = Tokens::new(&function.src);
     let (mut fragments, records) = (fragments(&tokens), expanded_records(&tokens));
-    let mut scope = Scope::new(env, &[]);
     let types = if function.allargtypes.is_empty() { &function.argtypes } else { &function.allargtypes };
+    let mut scope = Scope::new(env, types);
     function.argnames.iter().zip(types).for_each(|(name, of)| scope.declare(name, *of, true));
     trigger_row.into_iter().for_each(|of| ["new", "old"].into_iter().for_each(|name| scope.declare(name, of, true)));
     declare_variables(&tokens, &mut scope);
@@ -64,9 +66,13 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     for Fragment { tokens: range, text, tree } in fragments {
         edits.include(tokens.span(range).start, super::edits(&text, tree, scope.clone()));
     }
-    regex_locale::prevent_folding(&tokens, &mut edits);
-    mark_dynamic_statements(&tokens, &mut edits);
-    if !has_candidates && edits.is_empty() {
+    early_folding::protect_patterns(&tokens, &mut edits);
+    row_lists::spell_out(&tokens, &mut edits);
+    row_assignment::mark(&tokens, &scope, &mut edits);
+    mark_dynamic_statements(&tokens, &scope, &mut edits);
+    let edited = edits.apply(&function.src);
+    let edited = utility_parameters::with_probes(edited.as_ref().unwrap_or(&function.src)).or(edited);
+    if !has_candidates && edited.is_none() {
         PLAIN_BODIES.with_borrow_mut(|known| {
             if known.len() >= MAX_PLAIN_BODIES {
                 known.clear();
@@ -74,13 +80,19 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
             known.insert(hasher.finish());
         });
     }
-    edits.apply(&function.src)
+    edited
+}
+
+/// For the column that computes the statement of an EXECUTE: whether that becomes a cursor, and the known types of its parameters.
+pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
+    let types = name.strip_prefix(DYNAMIC_STATEMENT).or_else(|| name.strip_prefix(DYNAMIC_CURSOR))?;
+    Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
 }
 
 /// The corrected statement of an EXECUTE; `None` if it needs no correction.
-pub(crate) fn dynamic_statement(text: &str, env: &dyn Env) -> Option<String> {
-    let mut edits = super::script_edits(text, &Scope::new(env, &[]));
-    regex_locale::prevent_folding(&Tokens::new(text), &mut edits);
+pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -> Option<String> {
+    let mut edits = super::script_edits(text, &Scope::new(env, parameters));
+    early_folding::protect_patterns(&Tokens::new(text), &mut edits);
     edits.apply(text)
 }
 
@@ -161,14 +173,27 @@ fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<
     sources.pop().filter(|last| sources.iter().all(|other| other == last))
 }
 
-/// Names the expression of each EXECUTE, so that its value can be corrected before rupg parses it.
-fn mark_dynamic_statements(tokens: &Tokens<'_>, edits: &mut Edits) {
+/// Gives a column name to the expression in a range of tokens, by which its plan is recognised.
+pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, name: &str, edits: &mut Edits) {
+    let alias = format!(" AS \"{name}\" ");
+    if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(expression.clone())])).is_ok() {
+        edits.append(tokens, expression.end - 1, alias);
+    }
+}
+
+/// Names the expressions of each EXECUTE, so that its statement can be corrected before rupg parses it.
+fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     let begins = |at: usize| tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"]);
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && begins(at - 1)) {
-        let name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT };
-        let (end, alias) = (tokens.target_end(at), format!(" AS \"{name}\" "));
-        if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(at + 1..end)])).is_ok() {
-            edits.append(tokens, end - 1, alias);
+        let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();
+        let mut before = tokens.until(at, &["using", "loop"]);
+        while tokens.is(before, &["using", ","]) {
+            let end = tokens.until(before + 1, &[",", "into", "loop"]);
+            name_expression(tokens, before + 1..tokens.target_end(before + 1).min(end), DYNAMIC_PARAMETER, edits);
+            let of = scope.type_of(&tokens.name(before + 1)).filter(|_| end == before + 2);
+            name += &format!(" {}", of.filter(|of| rupg_analyze::types::is_complex(*of)).unwrap_or(0));
+            before = end;
         }
+        name_expression(tokens, at + 1..tokens.target_end(at), &name, edits);
     }
 }

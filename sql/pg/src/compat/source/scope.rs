@@ -118,6 +118,11 @@ impl<'a> Scope<'a> {
         }
     }
 
+    /// The type of an argument or a variable.
+    pub(crate) fn type_of(&self, name: &str) -> Option<u32> {
+        self.types.iter().find(|known| known.0 == name).map(|known| known.1)
+    }
+
     /// The innermost FROM item of this name.
     pub(crate) fn relation(&self, name: &str) -> Option<&Node> {
         self.items.iter().rev().find_map(|item| find(item, name))

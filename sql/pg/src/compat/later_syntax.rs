@@ -1,0 +1,46 @@
+//! Syntax that came after PostgreSQL 15, which rupg's grammars take: a subquery without an alias, SQL/JSON, more methods of `jsonpath`.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::Node;
+use rupg_types::{PathItem, PathOp, Value};
+
+use super::regex_locale::each_path_item;
+
+/// The error of PostgreSQL 15 for a node that its grammar lacks.
+pub(crate) fn refusal(node: &Node) -> Option<Error> {
+    let function = match node {
+        Node::RangeSubselect(query) if query.alias.is_none() => {
+            let is_values = matches!(&query.subquery, Some(Node::SelectStmt(select)) if !select.valuesLists.is_empty());
+            let (kind, keyword) = if is_values { ("VALUES", "VALUES") } else { ("subquery", "SELECT") };
+            let error = Error::new(SqlState::SYNTAX_ERROR, format!("{kind} in FROM must have an alias"));
+            return Some(error.with_hint(format!("For example, FROM ({keyword} ...) [AS] foo.")));
+        }
+        Node::JsonIsPredicate(_)
+        | Node::JsonObjectConstructor(_)
+        | Node::JsonObjectAgg(_)
+        | Node::JsonTable(_)
+        | Node::JsonArrayQueryConstructor(_) => {
+            return Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression"));
+        }
+        Node::JsonArrayConstructor(_) => "json_array",
+        Node::JsonArrayAgg(_) => "json_arrayagg",
+        Node::JsonScalarExpr(_) => "json_scalar",
+        Node::JsonSerializeExpr(_) => "json_serialize",
+        Node::JsonFuncExpr(_) => "json_exists, json_query or json_value",
+        _ => return None,
+    };
+    Some(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {function} does not exist")))
+}
+
+/// 42601 for a `jsonpath` with a later method.
+pub(crate) fn check_path(value: &Value) -> Result<()> {
+    use PathOp::{Abs, Ceiling, Datetime, Double, Floor, KeyValue, Size, Type};
+    let Value::JsonPath(path) = value else { return Ok(()) };
+    each_path_item(&mut path.expr.clone(), &mut |item| match item {
+        PathItem::Method(Abs | Ceiling | Datetime | Double | Floor | KeyValue | Size | Type, _) => Ok(()),
+        PathItem::Method(..) => {
+            Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"(\" of jsonpath input"))
+        }
+        _ => Ok(()),
+    })
+}

@@ -1,0 +1,147 @@
+//! Text search under `LC_CTYPE` "C.UTF-8". rupg's parser takes every character beyond ASCII for a letter without a case.
+//!
+//! So texts are folded first: letters to lower case, and punctuation to a separator. A headline gets its characters back afterwards.
+
+use std::collections::BTreeMap;
+
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_types::{Value, oid, unicode::zero_width};
+
+/// Separates words, and has no meaning in a query, a URL or JSON.
+const SEPARATOR: char = '\x7f';
+/// The neighbours on each side by which a piece of a headline is found in its document.
+const CONTEXT_PIECES: usize = 8;
+/// The most places of a document that are compared for one piece.
+const MAX_CANDIDATES: usize = 256;
+
+/// What a function reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Input {
+    /// Documents and queries.
+    Text,
+    /// A document, of which it returns parts.
+    Headline,
+    /// One word.
+    Word,
+}
+
+/// By `pg_proc.oid`; `None` for a function that uses neither the parser nor a dictionary.
+pub(crate) fn input_of(function: u32) -> Option<Input> {
+    match function {
+        // `to_tsvector`, `to_tsquery` and their variants, and `@@` of a text.
+        3745..=3747 | 3749..=3751 | 3760 | 3761 | 4209..=4216 | 5001 | 5006 | 5007 | 5009 => Some(Input::Text),
+        3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(Input::Headline),
+        // `ts_lexize`.
+        3723 => Some(Input::Word),
+        _ => None,
+    }
+}
+
+/// `towlower`, which gives one character and ignores its neighbours.
+pub(crate) fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+fn fold(sign: char, input: Input) -> char {
+    // The C library counts the digits of other scripts as letters, but not fractions, superscripts and circled numbers.
+    let is_digit = || sign.is_numeric() && !matches!(sign, '\0'..='\u{ff}' | '\u{2000}'..='\u{33ff}');
+    match sign {
+        _ if sign.is_ascii() => sign,
+        _ if input == Input::Word || sign.is_alphabetic() || is_digit() || zero_width(sign.into()) => lower(sign),
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => SEPARATOR,
+        _ if sign.is_whitespace() && input == Input::Text => ' ',
+        _ => SEPARATOR,
+    }
+}
+
+/// Runs a function of [`input_of`].
+pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let known = rupg_func::kernel(function).zip(input_of(function));
+    let (kernel, input) = known.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+    let (mut folded, mut document) = (arguments.to_vec(), None);
+    for (value, of) in folded.iter_mut().zip(call.args) {
+        let Value::Text(text) = value else { continue };
+        if *of == oid::JSON {
+            *text = without_unicode_escapes(text);
+        }
+        if !text.is_ascii() {
+            let new = text.chars().map(|sign| fold(sign, input)).collect();
+            document = Some(std::mem::replace(text, new));
+        }
+        // The options of a headline stay as they are.
+        if input == Input::Headline {
+            break;
+        }
+    }
+    match (kernel(call, &folded), document) {
+        (Ok(Value::Text(headline)), Some(document)) => Ok(Value::Text(unfold(&headline, &document))),
+        // A message quotes the text as it was written.
+        (Err(error), Some(_)) => kernel(call, arguments).and(Err(error)),
+        (result, _) => result,
+    }
+}
+
+/// Valid JSON, with the characters beyond ASCII in the place of their escapes.
+fn without_unicode_escapes(mut json: &str) -> String {
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let mut plain = String::new();
+    while let Some(at) = json.find('\\') {
+        let (before, escape) = json.split_at(at);
+        let units = [0_usize, 6].into_iter().map_while(|start| unit(escape.get(start..)?));
+        plain += before;
+        let length = match char::decode_utf16(units).next() {
+            Some(Ok(sign)) if !sign.is_ascii() => {
+                plain.push(sign);
+                6 * sign.len_utf16()
+            }
+            _ => {
+                let kept = escape.get(..2).unwrap_or(escape);
+                plain += kept;
+                kept.len()
+            }
+        };
+        json = &escape[length..];
+    }
+    plain + json
+}
+
+/// The runs of ASCII letters, of other letters and of separators in a folded text, each with its offset.
+fn pieces(text: &[char]) -> Vec<(usize, &[char])> {
+    let class = |sign: char| (sign.is_alphabetic(), sign.is_ascii(), sign == SEPARATOR);
+    let (mut found, mut at) = (Vec::new(), 0);
+    for run in text.chunk_by(|a, b| class(*a) == class(*b)) {
+        if run[0].is_alphabetic() || run[0] == SEPARATOR {
+            found.push((at, run));
+        }
+        at += run.len();
+    }
+    found
+}
+
+/// Gives each piece of a headline the characters of that later place in the document whose neighbours agree best.
+fn unfold(headline: &str, document: &str) -> String {
+    let (original, headline) = (Vec::from_iter(document.chars()), Vec::from_iter(headline.chars()));
+    let folded = Vec::from_iter(document.chars().map(|sign| fold(sign, Input::Headline)));
+    let (source, mut shown) = (pieces(&folded), pieces(&headline));
+    let mut places = BTreeMap::<&[char], Vec<usize>>::new();
+    for (place, (_, piece)) in source.iter().enumerate() {
+        places.entry(*piece).or_default().push(place);
+    }
+    // The other pieces belong to the markers.
+    shown.retain(|(_, piece)| places.contains_key(piece));
+    let (mut result, mut next) = (headline.clone(), 0);
+    for (at, (offset, piece)) in shown.iter().enumerate() {
+        let agreement = |place: &usize| {
+            let before = shown[..at].iter().rev().zip(source[..*place].iter().rev()).take(CONTEXT_PIECES);
+            let behind = shown[at..].iter().zip(&source[*place..]).take(CONTEXT_PIECES);
+            before.take_while(|(a, b)| a.1 == b.1).count() + behind.take_while(|(a, b)| a.1 == b.1).count()
+        };
+        let (earlier, later) = places[piece].split_at(places[piece].partition_point(|place| *place < next));
+        let candidates = later.iter().chain(earlier).copied().take(MAX_CANDIDATES);
+        let Some(place) = candidates.min_by_key(|place| std::cmp::Reverse(agreement(place))) else { continue };
+        result[*offset..][..piece.len()].copy_from_slice(&original[source[place].0..][..piece.len()]);
+        next = place + 1;
+    }
+    String::from_iter(result)
+}
