@@ -25,6 +25,14 @@ GRANT USAGE ON SCHEMA shop TO copier;
 GRANT SELECT ON shop.people TO copier;
 ALTER TABLE shop.people ENABLE ROW LEVEL SECURITY;
 CREATE POLICY young ON shop.people USING (age < 35);
+-- The copy checks no domain.
+CREATE FUNCTION is_person(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN $1 IN (SELECT id FROM shop.people); END';
+CREATE DOMAIN person AS int CHECK (is_person(VALUE));
+CREATE DOMAIN small AS int CHECK (twice(VALUE) < 10);
+CREATE TYPE sized AS (n small, moods mood[], home regclass);
+CREATE TYPE moods AS RANGE (subtype = mood);
+CREATE TABLE nested (who person, others person[], s sized, all_sizes sized[], r moods, m moods_multirange, homes regclass[]);
+INSERT INTO nested VALUES (1, ARRAY[2], (1, '{low,NULL}', 'shop.odd'), ARRAY[(2, '{}', NULL)::sized], '[low,)', '{[low,high]}', '{shop.even}');
 \c postgres
 SET ROLE copier;
 CREATE DATABASE copied TEMPLATE original;
@@ -37,6 +45,9 @@ SELECT * FROM shop.orders;
 DROP DATABASE original;
 \c copied
 \d shop.people
+SELECT who, others, (s).*, (all_sizes[1]).n, r, m, homes FROM nested;
+UPDATE nested SET who = 9;
+SELECT 9::small;
 INSERT INTO shop.people (name, age) VALUES ('ANN', 1);
 INSERT INTO shop.people (name, age) VALUES ('Cy', 0);
 INSERT INTO shop.people (name, age, ms) VALUES ('Cy', 5, '{high}');

@@ -44,7 +44,7 @@ impl TableDescriptor {
     }
 
     /// The table with nothing but its columns and its key.
-    fn without_expressions(&self) -> TableDescriptor {
+    pub fn without_expressions(&self) -> TableDescriptor {
         let bare = |column: &ColumnDescriptor| ColumnDescriptor { default: None, generated: None, ..column.clone() };
         let table =
             TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());

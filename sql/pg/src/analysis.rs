@@ -262,7 +262,7 @@ impl Statement {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
         let mut refusal = None;
         if let Some(authority) = here.authority() {
-            privileges::check_schemas(&query, authorship, &*authority)?;
+            privileges::check_schemas(&query, authorship, here, &*authority)?;
             row_security::apply(&mut query, here, names, &*authority, authorship.rule_relations())?;
             refusal = privileges::check(&query, names, &*authority).err();
         }

@@ -54,6 +54,7 @@ pub mod definitions;
 pub mod dependencies;
 mod display;
 pub mod domains;
+pub mod embedded_oids;
 pub mod extensions;
 pub mod facts;
 pub mod families;

@@ -2,7 +2,7 @@
 //!
 //! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read through.
 
-use rupg_analyze::{ExprKind, FuncForm, PermInfo, Query};
+use rupg_analyze::{Env, Expr, ExprKind, FuncForm, PermInfo, Query};
 use rupg_common::Result;
 
 use crate::{
@@ -12,6 +12,9 @@ use crate::{
     own, system,
     walk::clauses,
 };
+
+/// The bits of INSERT, UPDATE and DELETE.
+const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
 /// Who has written the parts of a statement. The schemas of a stored part were checked when it was stored.
 pub(crate) enum Authorship {
@@ -58,7 +61,12 @@ pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> 
 }
 
 /// Checks USAGE on the schemas of the relations and functions that the statement's own text names.
-pub(crate) fn check_schemas(query: &Query, authorship: &Authorship, authority: &dyn Authority) -> Result<()> {
+pub(crate) fn check_schemas(
+    query: &Query,
+    authorship: &Authorship,
+    env: &dyn Env,
+    authority: &dyn Authority,
+) -> Result<()> {
     let end = match authorship {
         Authorship::User => usize::MAX,
         Authorship::StandardBody => return Ok(()),
@@ -66,19 +74,24 @@ pub(crate) fn check_schemas(query: &Query, authorship: &Authorship, authority: &
     };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
-    check_calls(query, end, authority)
+    // A write through views holds their conditions and computed columns.
+    let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
+    let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
+    let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
+    check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
 }
 
-/// Checks the calls whose locations are less than `end`.
-fn check_calls(query: &Query, end: usize, authority: &dyn Authority) -> Result<()> {
+/// Checks the calls whose locations are less than `end`, except those in the expressions `of_views`.
+fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {
         let called = match &expr.kind {
+            _ if of_views.iter().any(|stored| stored.kind == expr.kind) => continue,
             ExprKind::Func(call) if matches!(call.form, FuncForm::Call | FuncForm::Operator(_)) => Some(call.oid),
             ExprKind::Agg(call) => Some(call.oid),
             ExprKind::Window(call) => Some(call.oid),
             ExprKind::ScalarArrayOp { func, .. } => Some(*func),
-            ExprKind::SubLink(link) => check_calls(&link.query, end, authority).map(|()| None)?,
+            ExprKind::SubLink(link) => check_calls(&link.query, end, &[], authority).map(|()| None)?,
             _ => None,
         };
         // A stored expression, such as a default, has no location.
@@ -87,8 +100,14 @@ fn check_calls(query: &Query, end: usize, authority: &dyn Authority) -> Result<(
         }
         next.extend(expr.children());
     }
-    let written = query.relations.iter().filter(|relation| relation.oid == 0);
-    let inner = written.filter_map(|relation| relation.subquery.as_deref());
-    let mut inner = inner.chain(query.ctes.iter().map(|cte| &*cte.query)).chain(clauses(query));
-    inner.try_for_each(|inner| check_calls(inner, end, authority))
+    for relation in query.relations.iter().filter(|relation| relation.oid == 0) {
+        // The analyser computes generated columns over a subquery with the table's name.
+        let is_same_write = relation.alias.is_none()
+            && relation.cte.is_none()
+            && query.write.as_ref().is_some_and(|write| write.name == relation.name);
+        let of_views = if is_same_write { of_views } else { &[] };
+        relation.subquery.iter().try_for_each(|inner| check_calls(inner, end, of_views, authority))?;
+    }
+    query.ctes.iter().try_for_each(|cte| check_calls(&cte.query, end, &[], authority))?;
+    clauses(query).try_for_each(|clause| check_calls(clause, end, of_views, authority))
 }

@@ -139,7 +139,10 @@ async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: us
 pub(super) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult<u32> {
     match oids::split_name(name).as_slice() {
         [name] => catalog.resolve_sequence(None, name).map(|sequence| sequence.id),
-        [schema, name] => catalog.resolve_sequence(Some(schema), name).map(|sequence| sequence.id),
+        [schema, name] => {
+            let sequence = catalog.resolve_sequence(Some(schema), name)?;
+            catalog.check_schema_usage(&catalog::access::Securable::sequence(sequence)).map(|()| sequence.id)
+        }
         _ => Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
     }
 }

@@ -138,5 +138,5 @@ pub fn follow_type(pending: &Pending, table: &mut TableDescriptor, at: usize) ->
         }
     }
     table.family.callable = catalog::Callable::of_table(table, catalog);
-    Ok(())
+    super::special_index::retype(catalog, table)
 }

@@ -80,14 +80,37 @@ fn parameters(prefix: &str, list: &[Parameter]) -> String {
     }
 }
 
-fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
-    let method = access_method(catalog, create)?;
-    let immutable = |text: &str, part: &str| match Expression::described(text, table, catalog)? {
+/// The type of an index's `part`, which is "expression" or "predicate". 42P17 unless its functions are IMMUTABLE.
+fn immutable_type(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    text: &str,
+    part: &str,
+) -> SqlResult<catalog::types::ColumnType> {
+    match Expression::described(text, table, catalog)? {
         (column_type, false) => Ok(column_type),
         (_, true) => {
             Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")))
         }
-    };
+    }
+}
+
+/// Checks the indexes of a table after a column has got another type, and gives their keys the types that they have now.
+pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
+    let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
+    catalog.put(bare.clone().into());
+    for index in &mut table.special_indexes {
+        index.predicate.as_deref().map(|text| immutable_type(&catalog, &bare, text, "predicate")).transpose()?;
+        for key in &mut index.keys {
+            key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
+        }
+    }
+    Ok(())
+}
+
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
+    let method = access_method(catalog, create)?;
+    let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for key in &create.keys {
         let (text, label) = match key.column() {

@@ -1,7 +1,7 @@
 //! CREATE DATABASE … TEMPLATE (PostgreSQL manual, 23.3): a copy of all objects and rows of a database.
 //!
 //! Ids are unique over all databases, and oids follow from ids. So each descriptor gets new ids, in the old order.
-//! Values of users' types hold oids too, and are copied through their text form. The new database appears with one commit.
+//! Values of users' types hold oids too. The new database appears with one commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use catalog::{
     learned,
     protection::{Protection, ProtectionChange},
     store,
-    types::{ColumnType, Datum, FormatSettings, PgType, Text, opaque},
+    types::{ColumnType, Datum, PgType},
 };
 use pg::{ObjectKind, oids};
 
@@ -130,15 +130,13 @@ impl Renumbering {
         let renumbering = Arc::clone(self);
         let mapped = move |value: &Datum| match value {
             Datum::Oid(oid) => Ok(Datum::Oid(renumbering.oid(*oid))),
-            Datum::Other(bytes) if from != to => {
-                let (settings, mut text) = (FormatSettings::default(), String::new());
-                opaque::format(bytes, from.pg_type, &settings, &mut text);
-                opaque::parse(&Text::from(text), to, &settings)
+            Datum::Other(bytes) => {
+                let mut bytes = bytes.to_vec();
+                pg::embedded_oids::renumber(from.pg_type.oid(), &mut bytes, &|oid| renumbering.oid(oid)).ok_or_else(
+                    || SqlError::unsupported(format!("a template with values of type {}", to.sql_name())),
+                )?;
+                Ok(Datum::Other(bytes.into()))
             }
-            Datum::Other(bytes) if let Ok(oid) = <[u8; 4]>::try_from(&bytes[..]) => {
-                Ok(Datum::Other(renumbering.oid(u32::from_be_bytes(oid)).to_be_bytes().to_vec().into()))
-            }
-            Datum::Other(_) => Err(SqlError::unsupported(format!("a template with values of type {}", to.sql_name()))),
             other => Ok(other.clone()),
         };
         Source::Mapped(at, Arc::new(mapped))

@@ -10,4 +10,5 @@ mod paths;
 mod scans;
 mod session;
 mod support;
+mod upgrade;
 mod write_paths;
