@@ -44,4 +44,30 @@ INSERT INTO t (id, at, tenant) VALUES (3, '2024-01-01 01:00', 'acme');
 INSERT INTO t (id, at) VALUES (4, '2024-01-02 01:00');
 INSERT INTO t (id, tenant) VALUES (4, 'other');
 DROP TABLE t;
+-- Functions there need EXECUTE, and run with their own user and settings.
+CREATE FUNCTION owner_name() RETURNS text SECURITY DEFINER LANGUAGE sql AS 'SELECT current_user::text';
+CREATE FUNCTION own_tenant() RETURNS text SET app.tenant = 'own' LANGUAGE sql AS $$SELECT current_setting('app.tenant')$$;
+CREATE FUNCTION closed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
+REVOKE ALL ON FUNCTION closed FROM PUBLIC;
+CREATE SEQUENCE closed_numbers;
+CREATE TABLE framed (who text CHECK (who = owner_name() || current_user),
+  tenant text CHECK (tenant = own_tenant() || current_setting('app.tenant')), db text CHECK (db = current_database()), n int);
+CREATE TABLE guarded (id int CHECK (closed(id) > 0) REFERENCES parent ON UPDATE CASCADE);
+INSERT INTO guarded VALUES (2);
+ALTER TABLE framed OWNER TO bind_writer;
+GRANT ALL ON guarded, parent TO bind_writer;
+SET ROLE bind_writer;
+INSERT INTO framed VALUES ('postgresbind_writer', 'ownacme', current_database(), 1);
+INSERT INTO framed (who) VALUES ('bind_writerbind_writer');
+INSERT INTO framed (tenant) VALUES ('acmeacme');
+INSERT INTO guarded VALUES (2);
+COPY guarded FROM STDIN;
+2
+\.
+UPDATE parent SET id = 3;
+ALTER TABLE framed ADD CHECK (closed(n) > 0);
+ALTER TABLE framed ALTER n TYPE bigint USING closed(n);
+ALTER TABLE framed ADD id int DEFAULT nextval('closed_numbers');
+RESET ROLE;
+DROP OWNED BY bind_writer;
 DROP ROLE bind_writer;

@@ -97,7 +97,8 @@ fn analysed(parsed: &Parsed, here: &Here<'_>) -> Result<Statement> {
 
 /// Runs a function's body. EXECUTE is checked again, because constant folding and domains call functions that no statement lists.
 fn called<T>(here: &Here<'_>, function: u32, body: impl FnOnce() -> Result<T>) -> Result<T> {
-    here.authority().map_or(Ok(()), |authority| authority.check_execute(function))?;
+    here.authority()
+        .map_or_else(|| here.host().check_execute(function), |authority| authority.check_execute(function))?;
     let known = here.now().names().and_then(|names| names.catalog().function(function));
     let is_procedure =
         known.is_some_and(|known| known.kind == b'p' && known.lang != SQL) || object_of(function) == Some(INLINE_CODE);

@@ -307,7 +307,7 @@ impl rupg_func::Session for Here<'_> {
         self.facts.clock.as_ref().map_or(self.facts.transaction_start, |clock| clock.now())
     }
     fn user(&self) -> Cow<'_, str> {
-        self.host.authority().map_or(Cow::Borrowed(&*self.facts.user.current), |authority| authority.user_name().into())
+        self.host.user_name().map_or(Cow::Borrowed(&*self.facts.user.current), Cow::Owned)
     }
     fn session_user(&self) -> &str {
         &self.facts.user.session

@@ -45,6 +45,14 @@ pub trait Host: Send + Sync {
     fn date_settings(&self) -> Option<DateSettings> {
         None
     }
+    /// `current_user` as it is now. `None`: that of the run's [`Facts`].
+    fn user_name(&self) -> Option<String> {
+        self.authority().map(|authority| authority.user_name())
+    }
+    /// Checks EXECUTE on a function where there is no [`Host::authority`]. 42501.
+    fn check_execute(&self, _function: u32) -> Result<()> {
+        Ok(())
+    }
     /// A function begins that has settings (`name=value`) or is SECURITY DEFINER. `definer` is then the function's oid.
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// The function of the last [`Host::enter_function`] has ended.
@@ -103,6 +111,18 @@ pub trait ExpressionHost: Send + Sync {
     fn setting(&self, _name: &str) -> Result<Option<String>> {
         refused("the function current_setting")
     }
+    /// As [`Host::enter_function`].
+    fn push_frame(&self, _settings: &[String], _definer: Option<u32>) {}
+    /// As [`Host::leave_function`].
+    fn pop_frame(&self) {}
+    /// The name of the owner of the innermost SECURITY DEFINER function.
+    fn definer(&self) -> Option<String> {
+        None
+    }
+    /// As [`Host::check_execute`].
+    fn authorize_call(&self, _function: u32) -> Result<()> {
+        Ok(())
+    }
 }
 
 impl<T: ExpressionHost> Host for T {
@@ -112,10 +132,18 @@ impl<T: ExpressionHost> Host for T {
     fn names_for(&self, _: &str) -> Result<Option<Arc<Names>>> {
         Ok(None)
     }
-    fn enter_function(&self, _: &[String], _: Option<u32>) -> Result<()> {
+    fn user_name(&self) -> Option<String> {
+        self.definer()
+    }
+    fn check_execute(&self, function: u32) -> Result<()> {
+        self.authorize_call(function)
+    }
+    fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()> {
+        self.push_frame(settings, definer);
         Ok(())
     }
     fn leave_function(&self) -> Result<()> {
+        self.pop_frame();
         Ok(())
     }
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64> {

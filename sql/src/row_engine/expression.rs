@@ -10,7 +10,7 @@ use catalog::{
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use parking_lot::Mutex;
-use pg::{Names, Statement, host::ExpressionHost};
+use pg::{Names, Statement, authority::Authority, host::ExpressionHost};
 
 use crate::{memory, scalar::Env};
 
@@ -44,9 +44,47 @@ pub struct Draws {
 struct Host {
     settings: FormatSettings,
     draws: Option<Arc<Mutex<Draws>>>,
+    /// The innermost function is the last.
+    frames: Mutex<Vec<FunctionFrame>>,
+}
+
+/// A running function that has settings or is SECURITY DEFINER.
+struct FunctionFrame {
+    /// Each as `name=value`.
+    settings: Vec<String>,
+    /// The function's oid, if it is SECURITY DEFINER.
+    definer: Option<u32>,
+}
+
+impl Host {
+    /// The value that the innermost function with this setting gives it.
+    fn function_setting(&self, name: &str) -> Option<String> {
+        let frames = self.frames.lock();
+        let mut settings = frames.iter().rev().flat_map(|frame| &frame.settings).filter_map(|own| own.split_once('='));
+        settings.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned())
+    }
 }
 
 impl ExpressionHost for Host {
+    fn push_frame(&self, settings: &[String], definer: Option<u32>) {
+        self.frames.lock().push(FunctionFrame { settings: settings.to_vec(), definer });
+    }
+
+    fn pop_frame(&self) {
+        self.frames.lock().pop();
+    }
+
+    fn definer(&self) -> Option<String> {
+        let function = self.frames.lock().iter().rev().find_map(|frame| frame.definer)?;
+        let catalog = self.settings.catalog.as_ref()?;
+        Some(catalog.roles().name_of(catalog.protection(&catalog.securable(function)?).owner))
+    }
+
+    fn authorize_call(&self, function: u32) -> pg::Result<()> {
+        let catalog = self.settings.catalog.as_ref().filter(|_| self.definer().is_none());
+        catalog.map_or(Ok(()), |catalog| catalog.check_execute(function))
+    }
+
     fn draw(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         if let Some(mut draws) = self.draws.as_ref().map(|draws| draws.lock()) {
             match draws.values.pop() {
@@ -60,7 +98,9 @@ impl ExpressionHost for Host {
     fn setting(&self, name: &str) -> pg::Result<Option<String>> {
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Ok(Some(self.settings.time_zone.name().to_owned())),
-            name if name.contains('.') => Ok(self.settings.extensions.get(name).cloned()),
+            name if name.contains('.') => {
+                Ok(self.function_setting(name).or_else(|| self.settings.extensions.get(name).cloned()))
+            }
             name => pg::NoHost.setting(name),
         }
     }
@@ -196,8 +236,13 @@ impl Expression {
             facts if facts.user.has_search_path => facts,
             facts => pg::Facts { schemas: self.body_path.clone(), ..facts },
         };
-        let facts = self.facts.as_deref().map_or_else(of_env, pg::Facts::clone);
-        let host = Box::new(Host { settings: env.settings.clone(), draws });
+        let mut facts = self.facts.as_deref().map_or_else(of_env, pg::Facts::clone);
+        if let Some(catalog) = &env.settings.catalog
+            && let Some(database) = catalog.object(catalog.searched().database)
+        {
+            facts.database.clone_from(&database.name);
+        }
+        let host = Box::new(Host { settings: env.settings.clone(), draws, frames: Mutex::default() });
         let run = pg::Run { parameters: Vec::new(), facts, host, written: Vec::new() };
         let mut tables = HashMap::new();
         if let Some((oid, columns)) = &self.reads {

@@ -96,9 +96,9 @@ impl Session {
     /// The session's settings with its search path, for a transaction that began at `now_us`.
     pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
         // The snapshot brings the view up to date.
-        drop(self.snapshot());
+        let catalog = Some(self.snapshot());
         let search_path = self.view.0.lock().as_ref().map(|known| Arc::clone(&known.schemas));
-        FormatSettings { now_us, search_path, ..self.settings.format.clone() }
+        FormatSettings { now_us, search_path, catalog, ..self.settings.format.clone() }
     }
 
     pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {

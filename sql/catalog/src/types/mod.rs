@@ -526,6 +526,8 @@ pub struct FormatSettings {
     pub user: pg::User,
     /// The schemas that the session searches, for checks and defaults. `None` for indexes, which must not depend on a session.
     pub search_path: Option<Arc<[String]>>,
+    /// The catalog as the session sees it, for the owners and privileges of the functions in checks. `None` for indexes.
+    pub catalog: Option<Arc<crate::CatalogSnapshot>>,
     /// When the transaction began, for what `'now'` means; 0 where that is not known.
     pub now_us: i64,
 }
@@ -543,6 +545,7 @@ impl Default for FormatSettings {
             extensions: Arc::default(),
             user: pg::User::default(),
             search_path: None,
+            catalog: None,
             now_us: 0,
         }
     }

@@ -61,7 +61,9 @@ impl Integrity<'_> {
         action: Action,
         gone: &[Gone],
     ) -> SqlResult<Vec<Pair>> {
-        let target = Target::new(Table::clone(child)).in_session(self.settings);
+        // The user needs no privilege on the functions in the child's constraints.
+        let settings = catalog::types::FormatSettings { catalog: None, ..self.settings.clone() };
+        let target = Target::new(Table::clone(child)).in_session(&settings);
         let deleting = action == Action::Cascade && gone.iter().all(|gone| gone.new.is_none());
         let mode = if deleting { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite };
         let keys: Vec<Vec<Datum>> = gone.iter().map(|gone| gone.old.clone()).collect();
