@@ -9,6 +9,34 @@ use crate::{
     query::profile::Profile,
 };
 
+/// The unpublished tables that running statements write or check, by storage id, with the transactions that hold those writes.
+///
+/// Such a transaction commits when its statement ends. So the statement's triggers and functions must read and write through it.
+#[derive(Clone, Default)]
+pub struct OpenFills(Vec<(u32, kv::Txn)>);
+
+impl OpenFills {
+    /// The storage ids and their transactions.
+    pub fn tables(&self) -> &[(u32, kv::Txn)] {
+        &self.0
+    }
+    /// Adds a table of a statement that reads through `reader`, if the table is unpublished.
+    pub fn include(&mut self, storage_id: u32, reader: &Reader) {
+        if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
+            self.0.push((storage_id, reader.txn(storage_id).clone()));
+        }
+    }
+    fn txn(&self, storage_id: u32) -> Option<&kv::Txn> {
+        self.0.iter().find(|(id, _)| *id == storage_id).map(|(_, txn)| txn)
+    }
+}
+
+impl std::fmt::Debug for OpenFills {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(id, _)| id)).finish()
+    }
+}
+
 /// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
 ///
 /// A table that this very transaction created, truncated or rebuilt is filled outside of the transaction's buffer,
@@ -17,6 +45,7 @@ use crate::{
 pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
+    enclosing: OpenFills,
     profile: Option<Arc<Profile>>,
     counters: Arc<Counters>,
 }
@@ -24,7 +53,7 @@ pub struct Reader {
 impl Reader {
     /// Reads everything through `main`.
     pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
-        Reader { main, unpublished: None, profile: None, counters }
+        Reader { main, unpublished: None, enclosing: OpenFills::default(), profile: None, counters }
     }
     /// Adds to one of the gateway's counters.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
@@ -55,10 +84,14 @@ impl Reader {
         self.unpublished = Some((storage_ids, txn));
         self
     }
+    /// For a statement that runs within others.
+    pub fn within(self, enclosing: &OpenFills) -> Self {
+        Reader { enclosing: enclosing.clone(), ..self }
+    }
     /// The transaction through which a table's rows are read.
     pub fn txn(&self, storage_id: u32) -> &kv::Txn {
         match &self.unpublished {
-            Some((ids, txn)) if ids.contains(&storage_id) => txn,
+            Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing.txn(storage_id).unwrap_or(txn),
             _ => &self.main,
         }
     }
@@ -73,7 +106,8 @@ impl Reader {
     /// For what a statement reads that writes meanwhile: it sees what was written before now.
     pub fn as_statement(&self) -> Self {
         let unpublished = self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), txn.as_statement()));
-        Reader { main: self.main.as_statement(), unpublished, ..self.clone() }
+        let enclosing = OpenFills(self.enclosing.0.iter().map(|(id, txn)| (*id, txn.as_statement())).collect());
+        Reader { main: self.main.as_statement(), unpublished, enclosing, ..self.clone() }
     }
     /// The transaction all published tables are read through.
     pub fn main(&self) -> &kv::Txn {

@@ -180,6 +180,7 @@ async fn run_passes(
     table: &Table,
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
+    let actions = &without_superseded(&pending.catalog, table, actions)?;
     let converted = read_by_using(table, actions)?;
     let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
     for action in actions {
@@ -249,6 +250,31 @@ async fn change_with_heirs(
         }
     }
     family::check_keys(pending, table.id).map(|()| notices)
+}
+
+/// Of several ALTER TYPE for one column the last counts, because each computes over the old row. 0A000 if an earlier one changes the type.
+fn without_superseded(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    actions: &[AlterAction],
+) -> SqlResult<Vec<AlterAction>> {
+    let mut kept = Vec::with_capacity(actions.len());
+    for (at, action) in actions.iter().enumerate() {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, .. }) = action
+            && let Some(column) = table.position(name)
+            && actions[at + 1..].iter().any(
+                |later| matches!(later, AlterAction::AlterColumn(other, ColumnAction::SetType { .. }) if other == name),
+            )
+        {
+            if super::type_name::resolve(type_name, catalog)? != table.columns[column].column_type {
+                let message = format!("cannot alter type of column \"{name}\" twice");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+        } else {
+            kept.push(action.clone());
+        }
+    }
+    Ok(kept)
 }
 
 /// The positions of the columns that USING clauses read.

@@ -19,7 +19,7 @@ use pg::{CallScope, authority::Authority, facts::DateSettings, refcursors::Share
 use tokio::sync::{mpsc, oneshot};
 
 use super::guards::FunctionAccess;
-use crate::{dml::Loads, sequence::Sequences, session::Backend};
+use crate::{dml::Loads, reader::OpenFills, sequence::Sequences, session::Backend};
 
 /// The session, for one run.
 pub struct SessionHost {
@@ -58,6 +58,8 @@ pub struct Within {
     pub scope: CallScope,
     /// One record for each statement around it.
     pub callers: Vec<Arc<FunctionAccess>>,
+    /// The unpublished tables of the statements around it.
+    pub fills: OpenFills,
     /// The catalog that the names of `sql` were last looked up in. `None` before the statement runs.
     pub catalog: Option<Arc<CatalogSnapshot>>,
 }
@@ -65,7 +67,14 @@ pub struct Within {
 impl Within {
     /// The client's statement itself.
     pub fn client(sql: &Arc<str>) -> Self {
-        Within { sql: Arc::clone(sql), depth: 0, scope: CallScope::default(), callers: Vec::new(), catalog: None }
+        Within {
+            sql: Arc::clone(sql),
+            depth: 0,
+            scope: CallScope::default(),
+            callers: Vec::new(),
+            fills: OpenFills::default(),
+            catalog: None,
+        }
     }
 
     /// For a statement inside of this one.
@@ -140,7 +149,7 @@ pub enum Ask {
     /// Work that waits for the stores. The session's task polls it.
     Await(BoxFuture<'static, SqlResult<i64>>, Reply<i64>),
     /// A block begins that catches errors.
-    BeginBlock(Reply<()>),
+    BeginBlock(OpenFills, Reply<()>),
     /// It ends.
     EndBlock {
         /// With what it has written.
@@ -297,7 +306,8 @@ impl pg::Host for SessionHost {
         }
     }
     fn begin_block(&self) -> pg::Result<()> {
-        self.wait(Ask::BeginBlock)
+        let fills = self.within.lock().fills.clone();
+        self.wait(|reply| Ask::BeginBlock(fills, reply))
     }
     fn end_block(&self, keep: bool) -> pg::Result<()> {
         self.wait(|reply| Ask::EndBlock { keep, reply })

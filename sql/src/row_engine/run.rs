@@ -196,6 +196,13 @@ impl<'s> Run<'s> {
             within.catalog.get_or_insert_with(|| Arc::clone(&plan.catalog));
             within.scope = within.scope.of_statement(work.reader.as_statement());
         }
+        if plan.catalog.private {
+            let written = plan.changes().flat_map(|change| &change.members);
+            let reached = written.flat_map(|(_, table)| plan.catalog.reached_from(table.id));
+            for table in reached.filter_map(|(id, _)| plan.catalog.by_id(id)) {
+                within.fills.include(table.storage_id, &work.reader);
+            }
+        }
         let facts = facts(plan, work.settings, work.now_us, backend);
         let stopped = Arc::<AtomicBool>::default();
         let (ask, asks) = mpsc::unbounded_channel();

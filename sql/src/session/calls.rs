@@ -19,10 +19,9 @@ use super::{
     own,
     plan::{Linked, PlanKind, StatementPlan, table_locks},
     portal::Running,
-    transaction::State,
 };
 use crate::{
-    reader::Reader,
+    reader::{OpenFills, Reader},
     row_engine::{Ask, Call, Caller, Reply, RowPlan, Within, fire_within},
     work::Work,
 };
@@ -47,7 +46,7 @@ impl Caller for Session {
                 }
                 Ask::Utility { text, within, reply } => {
                     let before = self.schema_changes;
-                    let done = self.run_utility(&text).await.map(|count| (Vec::new(), count));
+                    let done = self.run_called_utility(&text, &within.fills).await.map(|count| (Vec::new(), count));
                     self.reply(reply, done.and_then(|done| self.renewed(done, before, &within)));
                 }
                 Ask::LockTables { text, reply } => {
@@ -74,9 +73,8 @@ impl Caller for Session {
                     let value = work.await;
                     self.reply(reply, value);
                 }
-                Ask::BeginBlock(reply) => {
-                    let name = self.next_block();
-                    let begun = self.place_savepoint(name).await;
+                Ask::BeginBlock(fills, reply) => {
+                    let begun = self.begin_called_block(&fills).await;
                     self.reply(reply, begun);
                 }
                 Ask::EndBlock { keep, reply } => {
@@ -109,20 +107,40 @@ impl Session {
         drop(reply.send((result.map_err(|error| outside(catalog.redacted(error))), catalog, dates)));
     }
 
-    fn next_block(&mut self) -> String {
-        let open = match &self.transaction.state {
-            State::Open(open) => open.savepoints.len(),
-            _ => 0,
+    async fn begin_called_block(&mut self, fills: &OpenFills) -> SqlResult<()> {
+        let depth = self.open(false)?.savepoints.len();
+        self.place_savepoint(format!("{BLOCK}{depth}")).await?;
+        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
+            savepoint.fills = fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
+        }
+        Ok(())
+    }
+
+    /// 0A000 for a new index or storage of a table in `fills`: it would lack the rows of the running statement.
+    async fn run_called_utility(&mut self, text: &str, fills: &OpenFills) -> SqlResult<u64> {
+        let before = self.snapshot();
+        let count = self.run_utility(text).await?;
+        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
+            let table = catalog.tables().find(|table| table.storage_id == storage_id);
+            table.map(|table| table.indexes.len() + table.special_indexes.len())
         };
-        format!("{BLOCK}{open}")
+        match fills.tables().iter().all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id)) {
+            true => Ok(count),
+            false => {
+                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
+            }
+        }
     }
 
     async fn end_called_block(&mut self, keep: bool) -> SqlResult<()> {
         let open = self.open(false)?;
         let last = open.savepoints.iter().rev().find(|savepoint| savepoint.name.starts_with(BLOCK));
-        let name = last.map(|savepoint| savepoint.name.clone());
-        let name = name.ok_or_else(|| SqlError::internal("a block has ended twice"))?;
+        let last = last.ok_or_else(|| SqlError::internal("a block has ended twice"))?;
+        let (name, fills) = (last.name.clone(), last.fills.clone());
         if !keep {
+            for (txn, place) in &fills {
+                txn.roll_back_to(place).await?;
+            }
             self.return_to_savepoint(&name).await?;
         }
         self.forget_savepoint(&name)
@@ -218,8 +236,8 @@ impl Session {
         self.admit_row_plan(&plan)?;
         plan.check_populated()?;
         let (reader, filling) = match within.scope.snapshot() {
-            Some(shared) => (self.shared_reader(shared).await?, None),
-            None => self.reader().await?,
+            Some(shared) => (self.shared_reader(shared, &within.fills).await?, None),
+            None => self.reader().await.map(|(reader, filling)| (reader.within(&within.fills), filling))?,
         };
         let tables = table_locks(&plan, Linked::No);
         self.usable(&StatementPlan { tables, ..StatementPlan::plain(PlanKind::Empty) }, reader.main())?;
@@ -258,11 +276,11 @@ impl Session {
     }
 
     /// What the statements of a function that is not VOLATILE read through.
-    async fn shared_reader(&mut self, shared: &SharedSnapshot) -> SqlResult<Reader> {
+    async fn shared_reader(&mut self, shared: &SharedSnapshot, fills: &OpenFills) -> SqlResult<Reader> {
         if let Some(known) = shared.get().and_then(|snapshot| snapshot.downcast_ref::<Reader>()) {
             return Ok(known.clone());
         }
-        let reader = self.reader().await?.0.as_statement();
+        let reader = self.reader().await?.0.within(fills).as_statement();
         shared.get_or_init(|| Box::new(reader.clone()));
         Ok(reader)
     }

@@ -69,6 +69,7 @@ impl Session {
         open.savepoints.push(Savepoint {
             name,
             place,
+            fills: Vec::new(),
             rows: txn.lock_place(),
             unlocking: None,
             read_only,

@@ -91,6 +91,8 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
+    /// The same in the transactions that fill unpublished tables around a block of a function.
+    pub fills: Vec<(kv::Txn, kv::Savepoint)>,
     /// The access mode at that time. RELEASE brings it back too.
     pub read_only: bool,
     /// Of the row locks.

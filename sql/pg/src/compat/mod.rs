@@ -6,6 +6,7 @@
 pub(crate) mod c_collation;
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
+mod conflict_defaults;
 pub(crate) mod domain_checks;
 pub(crate) mod dynamic_prepared;
 pub(crate) mod dynamic_script;

@@ -47,6 +47,8 @@ pub enum Fact {
     ChangesNewRow,
     /// A locking clause.
     Locks(TableId),
+    /// A view with `security_barrier`.
+    Barrier,
     /// SKIP LOCKED.
     SkipsLocked(TableId),
     /// EXISTS, or SELECT INTO without LIMIT: only the query's first row is needed.

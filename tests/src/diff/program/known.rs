@@ -14,12 +14,14 @@ type Rule = fn(&Statement, TableId) -> bool;
 const RULES: &[(&str, Rule)] = &[
     ("row_written_twice", row_written_twice),
     ("with_part_order", with_part_order),
+    ("barrier_view_locks", barrier_view_locks),
     ("select_into_locks_all", select_into_locks_all),
     ("function_plan_cache", function_plan_cache),
     ("skip_locked_hides_rows", skip_locked_hides_rows),
     ("function_visibility", function_visibility),
     ("function_call_count", function_call_count),
     ("cascade_triggers", cascade_triggers),
+    ("moved_row_reference", moved_row_reference),
     ("row_identity", row_identity),
     ("function_table_locks", function_table_locks),
     ("trigger_moves_partition_row", trigger_moves_partition_row),
@@ -188,6 +190,12 @@ fn with_part_order(statement: &Statement, table: TableId) -> bool {
     statement.has(Fact::WritingWith(table)) && parts > 1 && (meets_key || meets_reference || is_observed)
 }
 
+/// Only PostgreSQL has a lock conflict, and not without the barrier.
+fn barrier_view_locks(statement: &Statement, table: TableId) -> bool {
+    let Verdict::Different(Symptom::Outcome(theirs, _), _) = statement.comparison.verdict() else { return false };
+    statement.has(Fact::Locks(table)) && statement.has(Fact::Barrier) && LOCK_CONFLICTS.contains(&theirs.as_str())
+}
+
 fn select_into_locks_all(statement: &Statement, table: TableId) -> bool {
     statement.has(Fact::Locks(table)) && statement.has(Fact::FirstRowOnly) && !statement.concurrent.is_empty()
 }
@@ -227,6 +235,13 @@ fn cascade_triggers(statement: &Statement, parent: TableId) -> bool {
     statement.differs_in_contents()
         && statement.changes(parent) > 0
         && triggers.any(|fact| matches!(fact, Fact::StatementTrigger | Fact::RecordsCaller))
+}
+
+fn moved_row_reference(statement: &Statement, table: TableId) -> bool {
+    let may_move = statement.is_partitioned(table) && statement.changes(table) > 0 && statement.has(Fact::SetsKey);
+    may_move
+        && statement.children(table).contains(&table)
+        && statement.outcomes().is_some_and(|(theirs, _)| theirs == "23503")
 }
 
 fn row_identity(statement: &Statement, table: TableId) -> bool {

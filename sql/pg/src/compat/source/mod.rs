@@ -16,7 +16,7 @@ use self::{
     scope::{RowVariable, Scope, is_star, strings},
     text::{Edits, Tokens},
 };
-use super::{function_alias, row_expansion, row_lists, text_casts};
+use super::{conflict_defaults, function_alias, row_expansion, row_lists, text_casts};
 use crate::{lists::children, walk::each_node};
 
 /// The statements that a definition contains; any other statement itself.
@@ -30,7 +30,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// The statement has a function in FROM, or a `*` in VALUES. Without them only variables need a correction.
+/// The statement has a function in FROM, a `*` in VALUES, or DEFAULT in DO UPDATE. Without them only variables need a correction.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -38,6 +38,7 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
             found |= match node {
                 Node::List(row) => row.iter().flatten().any(is_star),
                 Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
+                Node::InsertStmt(insert) => !conflict_defaults::assignments(insert).is_empty(),
                 other => matches!(other, Node::RangeFunction(_)),
             };
         });
@@ -111,6 +112,7 @@ impl Walk<'_> {
             Node::ResTarget(target) => return self.target(target),
             Node::RowExpr(row) => return row.args.iter_mut().flatten().for_each(|field| self.list_item(field)),
             Node::InsertStmt(insert) => {
+                conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 self.with(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
                     self.select(&mut source, true);

@@ -213,7 +213,9 @@ impl Generator {
 
     fn create_view(&mut self) {
         let (base, name) = (self.relation(), format!("v{}", self.fresh()));
-        let options = self.maybe(25, || sql!(" WITH ({})", self.pick(&["security_barrier", "security_invoker"])));
+        let options = self.maybe(25, || {
+            sql!(" WITH ({})", self.pick(&[sql!("security_barrier").with(Fact::Barrier), sql!("security_invoker")]))
+        });
         let condition = if self.chance(65) { self.predicate("x.").or("true") } else { self.condition("x.") };
         let check = self.maybe(25, || sql!(" WITH {} CHECK OPTION", self.pick(&["LOCAL", "CASCADED"])));
         let query = sql!("SELECT x.* FROM {} x WHERE {}", self.scan(&base), condition);
