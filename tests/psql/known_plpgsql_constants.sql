@@ -1,6 +1,5 @@
 -- PL/pgSQL computes constants and casts like any other statement.
-\set VERBOSITY sqlstate
-\pset format unaligned
 \set VERBOSITY terse
-do $$ begin raise notice '% % %', (1, null::int) in ((1, null::int), (2, 2)), 2.0 ^ 10, pg_catalog.lower('É'); end $$;
+create view folded as select 'É' ~* 'é' as matches;
+do $$ begin raise notice '% %', pg_catalog.lower('É'), (select matches from folded); end $$;
 do $$ declare n int; begin select '1_0'::text into n; end $$;

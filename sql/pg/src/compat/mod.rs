@@ -27,6 +27,8 @@ mod row_lists;
 pub(crate) mod rule_rows;
 pub(crate) mod source;
 pub(crate) mod stored_locations;
+#[cfg(test)]
+mod tests;
 mod text_casts;
 pub(crate) mod text_search;
 pub(crate) mod utility_parameters;

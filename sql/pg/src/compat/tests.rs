@@ -1,0 +1,273 @@
+//! What rupg does without the corrections. Each test has the name of a correction, and fails once rupg no longer needs that.
+
+use std::{cell::RefCell, sync::Arc};
+
+use rupg_analyze::{Env, Params, Query};
+use rupg_catalog::Catalog;
+use rupg_common::{Error, Result};
+use rupg_exec::Plan;
+use rupg_func::Session;
+use rupg_plpgsql::{Cache, Fetched, Spi};
+use rupg_sql::nodes::{FetchDirection, Node};
+use rupg_types::Value;
+
+use crate::{Facts, Names, Rows, here::Here, oids::OWNER, types};
+
+const PAIR: &str = "CREATE TYPE pair AS (a int, b int)";
+const TABLE: &str = "CREATE TABLE t (a int, b int)";
+
+fn tree(text: &str) -> Node {
+    let Some(Some(Node::RawStmt(raw))) = rupg_sql::parse(text).unwrap().0.pop() else { panic!("{text}") };
+    raw.stmt.unwrap()
+}
+
+/// Calls `test` in a catalog that rupg has made of `definitions`.
+fn with<T>(definitions: &[&str], test: impl FnOnce(&Here<'_>) -> Result<T>) -> Result<T> {
+    let (mut names, facts) = (Names::new(), Facts::default());
+    for text in definitions {
+        let mut catalog = Catalog::clone(names.catalog());
+        rupg_analyze::define(&tree(text), text, &Here::naming(&facts, &names), &mut catalog, OWNER).result?;
+        names.set_catalog(catalog);
+    }
+    let here = Here::naming(&facts, &names);
+    // So rupg runs functions in SQL by itself.
+    types::use_types(crate::session_types::of(names.catalog(), true));
+    test(&here)
+}
+
+fn analyze(text: &str, here: &Here<'_>) -> Result<Query> {
+    rupg_analyze::analyze(&tree(text), here, &Params::default())
+}
+
+fn or_state(result: Result<String>) -> String {
+    result.unwrap_or_else(|error| error.state().as_str().to_owned())
+}
+
+/// All values of a query with `|` between them, or the SQLSTATE.
+fn answer(definitions: &[&str], text: &str) -> String {
+    or_state(with(definitions, |here| {
+        let plan = rupg_exec::prepare(analyze(text, here)?, here)?.unchecked();
+        let mut values = Vec::new();
+        for (value, column) in plan.run(&[], here)?.iter().flatten().zip(plan.columns().iter().cycle()) {
+            values.push(if value.is_null() { "NULL".to_owned() } else { here.output(column.expr.ty, value)? });
+        }
+        Ok(values.join("|"))
+    }))
+}
+
+fn deparse(definitions: &[&str], text: &str) -> String {
+    with(definitions, |here| rupg_func::view_statement(&analyze(text, here)?, "v", &[], here)).unwrap()
+}
+
+/// What a block of PL/pgSQL hands over, with `|` between: utility statements and constant first columns. Or the SQLSTATE.
+fn interpret(definitions: &[&str], block: &str) -> String {
+    or_state(with(definitions, |here| {
+        let recorder = Recorder { here, cache: Cache::default(), log: RefCell::default() };
+        rupg_plpgsql::inline(&recorder, block)?;
+        Ok(recorder.log.take().join("|"))
+    }))
+}
+
+/// Runs the plans of PL/pgSQL unchanged, without cursors and transactions.
+struct Recorder<'a, 'b> {
+    here: &'a Here<'b>,
+    cache: Cache,
+    log: RefCell<Vec<String>>,
+}
+
+impl Spi for Recorder<'_, '_> {
+    fn env(&self) -> &dyn Env {
+        self.here
+    }
+    fn session(&self) -> &dyn Session {
+        self.here
+    }
+    fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(self.here.names().unwrap().catalog())
+    }
+    fn execute(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rows, u64)> {
+        let first = &plan.columns()[0].expr;
+        self.log.borrow_mut().extend(first.as_const().map(|value| self.here.output(first.ty, value).unwrap()));
+        Ok((plan.run(parameters, self.here)?, 1))
+    }
+    fn utility(&self, _: &Node, text: &str, _: &mut Vec<Error>) -> Result<u64> {
+        self.log.borrow_mut().push(text.to_owned());
+        Ok(0)
+    }
+    fn cursor_exists(&self, _: &str) -> bool {
+        false
+    }
+    fn open_cursor(&self, _: Option<&str>, _: &Plan, _: &[Value], _: &str, _: i32) -> Result<String> {
+        Err(Error::internal("no cursors"))
+    }
+    fn fetch_cursor(&self, _: &str, _: FetchDirection, _: i64, _: bool) -> Result<Fetched> {
+        Err(Error::internal("no cursors"))
+    }
+    fn close_cursor(&self, _: &str) -> Result<()> {
+        Ok(())
+    }
+    fn new_portal_name(&self) -> String {
+        String::new()
+    }
+    fn begin_sub(&self) -> usize {
+        0
+    }
+    fn release_sub(&self, _: usize) {}
+    fn rollback_sub(&self, _: usize) {}
+    fn end_transaction(&self, _: bool, _: bool) -> Result<()> {
+        Ok(())
+    }
+    fn changes(&self) -> u64 {
+        0
+    }
+    fn pin(&self, _: Option<&str>, _: bool) {}
+    fn unpin(&self) {}
+    fn notice(&self, _: Error) {}
+    fn cache(&self) -> &Cache {
+        &self.cache
+    }
+}
+
+fn are_same(one: &str, other: &str) -> bool {
+    let query = with(&[], |here| analyze(&format!("SELECT {one}, {other}"), here)).unwrap();
+    query.targets[0].expr.same(&query.targets[1].expr)
+}
+
+#[test]
+fn c_collation() {
+    assert!(are_same("lower('É' COLLATE \"C\")", "lower('É')"));
+}
+
+#[test]
+fn call_types() {
+    let function = "CREATE FUNCTION f(a anyelement, b anyelement DEFAULT NULL) RETURNS int LANGUAGE sql AS 'SELECT 1'";
+    let of_default = with(&[function], |here| {
+        let query = analyze("SELECT f(1)", here)?;
+        let rupg_analyze::ExprKind::Func(call) = &query.targets[0].expr.kind else { panic!("no call") };
+        Ok(rupg_analyze::expand_arguments(call)?[1].ty)
+    });
+    assert_ne!(of_default.unwrap(), rupg_types::oid::INT4);
+}
+
+#[test]
+fn column_definitions() {
+    let function = "CREATE FUNCTION f() RETURNS record LANGUAGE sql AS 'SELECT 1, 2'";
+    assert_eq!(answer(&[function], "SELECT a FROM f() AS t (a int, b date)"), "1");
+}
+
+#[test]
+fn domain_checks() {
+    assert_eq!(answer(&[], "SELECT lower('É')"), "É");
+}
+
+#[test]
+fn dynamic_prepared() {
+    assert_eq!(interpret(&[], "DECLARE c refcursor; BEGIN OPEN c FOR EXECUTE 'EXECUTE one'; END"), "0A000");
+}
+
+#[test]
+fn dynamic_script() {
+    assert_eq!(interpret(&[], "BEGIN EXECUTE 'SELECT 1; SELECT 2'; END"), "SELECT 1; SELECT 2|1");
+}
+
+#[test]
+fn early_folding() {
+    assert_eq!(interpret(&[], "BEGIN PERFORM 2.0 ^ 10; END"), "1024.0000000000000");
+}
+
+#[test]
+fn function_alias() {
+    assert_eq!(answer(&[], "SELECT e FROM jsonb_array_elements('[1]') e"), "(1)");
+}
+
+#[test]
+fn group_keys() {
+    assert!(with(&[], |here| analyze("SELECT rank() OVER () GROUP BY 1", here)).is_ok());
+    assert_eq!(answer(&[], "SELECT n AS a, n AS b FROM (VALUES (1)) t (n) GROUP BY a, ROLLUP (b)"), "1|1|1|1");
+}
+
+#[test]
+fn later_syntax() {
+    assert_eq!(answer(&[], "SELECT '1' IS JSON, '$.bigint()'::jsonpath FROM (SELECT)"), "t|$.bigint()");
+}
+
+#[test]
+fn nested_domains() {
+    let types = ["CREATE DOMAIN amount AS int CHECK (VALUE >= 0)", "CREATE TYPE price AS (a amount)"];
+    assert_eq!(answer(&types, "SELECT '(-1)'::text::price"), "(-1)");
+}
+
+#[test]
+fn number_syntax() {
+    assert_eq!(answer(&[], "SELECT 0x1F, '1_0'::text::int, 'infinity'::text::interval"), "31|10|infinity");
+}
+
+#[test]
+fn only() {
+    assert_eq!(deparse(&[TABLE], "SELECT a FROM ONLY t"), deparse(&[TABLE], "SELECT a FROM t"));
+}
+
+#[test]
+fn regex_locale() {
+    assert_eq!(answer(&[], r"SELECT 'É' ~* 'é', 'é' ~ '\w'"), "f|f");
+}
+
+#[test]
+fn renames() {
+    let definitions = [
+        "CREATE FUNCTION f() RETURNS int LANGUAGE sql RETURN 1",
+        "CREATE FUNCTION g() RETURNS int LANGUAGE sql RETURN f()",
+        "ALTER FUNCTION f RENAME TO h",
+    ];
+    assert_eq!([answer(&definitions[..2], "SELECT 1"), answer(&definitions, "SELECT 1")], ["1", "0A000"]);
+}
+
+#[test]
+fn row_assignment() {
+    assert_eq!(interpret(&[PAIR], "DECLARE v pair; BEGIN v := '(1,2)'; END"), "42804");
+}
+
+#[test]
+fn row_domains() {
+    let definitions =
+        [PAIR, "CREATE DOMAIN d AS pair", "CREATE FUNCTION f() RETURNS d LANGUAGE sql AS 'SELECT NULL::d'"];
+    assert_eq!(with(&definitions, |here| analyze("SELECT * FROM f()", here)).unwrap().targets.len(), 1);
+}
+
+#[test]
+fn row_expansion() {
+    let query = with(&[TABLE], |here| analyze("SELECT v.* FROM t, LATERAL (VALUES (t.*)) v", here));
+    assert_eq!(query.unwrap().targets.len(), 1);
+}
+
+#[test]
+fn row_lists() {
+    assert_eq!(answer(&[], "SELECT (1, NULL::int) IN ((1, NULL::int), (2, 2))"), "t");
+}
+
+#[test]
+fn text_casts() {
+    let citext = "CREATE DOMAIN citext AS text";
+    let query = with(&[citext], |here| analyze("SELECT c = 'a'::text, c = 'a' FROM (SELECT NULL::citext) t (c)", here));
+    let targets = query.unwrap().targets;
+    assert!(targets[0].expr.same(&targets[1].expr));
+}
+
+#[test]
+fn text_search() {
+    assert_eq!(answer(&[], "SELECT to_tsvector('simple', '«ÉTÉ»')"), "'«ÉtÉ»':1");
+}
+
+/// [`Recorder`] stops compiling when `Spi::utility` gets parameters.
+#[test]
+fn utility_parameters() {
+    assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");
+}
+
+/// Two groups that show one key have had it computed again.
+#[test]
+fn volatile_keys() {
+    let query = "SELECT count(*) = count(DISTINCT k)
+                 FROM (SELECT left(gen_random_uuid()::text, 2) FROM generate_series(1, 2000) GROUP BY 1) t (k)";
+    assert_eq!(answer(&[], query), "f");
+}
