@@ -271,3 +271,31 @@ fn volatile_keys() {
                  FROM (SELECT left(gen_random_uuid()::text, 2) FROM generate_series(1, 2000) GROUP BY 1) t (k)";
     assert_eq!(answer(&[], query), "f");
 }
+
+#[test]
+fn merged_columns() {
+    let text = deparse(&[TABLE], "SELECT * FROM t FULL JOIN t u USING (a), t v FULL JOIN t w USING (a)");
+    let (select_list, from) = text.split_once("FROM").unwrap();
+    assert!(from.contains("USING (a_1)") && !select_list.contains("a_1"), "{text}");
+}
+
+#[test]
+fn rule_rows() {
+    let rule = "CREATE RULE r AS ON INSERT TO u DO INSTEAD INSERT INTO t VALUES (NEW.a)";
+    let action = with(&[TABLE, "CREATE TABLE u (a int, unread float8 DEFAULT random())", rule], |here| {
+        let products = rupg_analyze::query_rewrite(&tree("INSERT INTO u VALUES (1)"), here)?.unwrap();
+        rupg_analyze::analyze_product(&products[0], here, &Params::default())
+    });
+    assert!(action.unwrap().all_exprs(0).iter().any(|(expr, _)| matches!(expr.kind, rupg_analyze::ExprKind::Func(_))));
+}
+
+#[test]
+fn stored_locations() {
+    let insert = with(&["CREATE TABLE u (a int DEFAULT abs(1))"], |here| analyze("INSERT INTO u DEFAULT VALUES", here));
+    assert!(insert.unwrap().targets[0].expr.location.is_some());
+}
+
+#[test]
+fn view_columns() {
+    assert_eq!(answer(&[TABLE, "CREATE VIEW v (c) AS SELECT a FROM t"], "INSERT INTO v (c) VALUES (1)"), "42703");
+}
