@@ -128,6 +128,18 @@ impl Comparison {
         Verdict::Different(symptom, step)
     }
 
+    /// Whether the first answers that differ have the same values in each column, only in other rows.
+    pub fn differs_by_permutation(&self) -> bool {
+        let Verdict::Different(Symptom::Rows | Symptom::Contents, step) = self.verdict() else { return false };
+        let [theirs, ours] = [&self.postgres, &self.flaredb].map(|trace| {
+            let Some(Answer::Rows(header, rows)) = trace.answer(step) else { return None };
+            let mut cells = Vec::from_iter(rows.iter().flat_map(|row| row.iter().enumerate()));
+            cells.sort();
+            Some((header, cells))
+        });
+        theirs == ours
+    }
+
     /// The steps that wait after the first `events` events.
     fn waiters(&self, events: usize) -> Vec<usize> {
         let mut waiters = Vec::new();

@@ -7,6 +7,7 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 
 use super::{
+    Fact,
     compare::{Comparison, Verdict, common_prefix},
     generate::generate,
     known,
@@ -189,6 +190,14 @@ impl Run<'_> {
         if let Some((kind, cause)) = kind {
             self.accept(seed, format!("known: {kind}"), &comparison);
             return Ok(Some(cause));
+        }
+        // The variants cannot try every permutation of the numbers.
+        if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
+            && comparison.differs_by_permutation()
+            && tester.depends_on_order(&program, &comparison).await?
+        {
+            self.accept(seed, "left open: which row draws which number".to_owned(), &comparison);
+            return Ok(Some(origins[at]));
         }
         match tester.verdict(&program, &comparison).await? {
             Verdict::Equal => unreachable!("shrinking keeps a difference"),

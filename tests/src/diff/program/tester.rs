@@ -90,6 +90,19 @@ impl Tester {
         Ok(verdict)
     }
 
+    /// Whether PostgreSQL's own answer, where the runs part, changes with the plan or the row order.
+    pub async fn depends_on_order(&mut self, program: &[Step], comparison: &Comparison) -> Result<bool> {
+        let Comparison { postgres, flaredb, .. } = comparison;
+        let program = with_refusals(program, flaredb);
+        for variant in VARIANTS {
+            let other = self.postgres.run(&program, Some(postgres), Some(variant)).await?;
+            if common_prefix(&other, postgres) == common_prefix(postgres, flaredb) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether PostgreSQL gives all of FlareDB's answers if each statement that has waited starts only after its wait.
     pub async fn agrees_after_restart(&mut self, flaredb: &Trace) -> Result<bool> {
         let ends = Vec::from_iter(flaredb.events.iter().filter(|event| event.answer.is_some()).map(|event| event.step));
