@@ -156,6 +156,14 @@ fn column_definitions() {
 }
 
 #[test]
+fn conflict_defaults() {
+    let definitions = ["CREATE TABLE t (a int PRIMARY KEY, b int DEFAULT 7)", "CREATE VIEW v AS TABLE t"];
+    let text = "INSERT INTO v VALUES (1) ON CONFLICT (a) DO UPDATE SET b = DEFAULT";
+    let write = with(&definitions, |here| analyze(text, here)).unwrap().write.unwrap();
+    assert_eq!(write.on_conflict.unwrap().update.unwrap().targets[1].expr.as_const(), Some(&Value::Int4(7)));
+}
+
+#[test]
 fn domain_checks() {
     assert_eq!(answer(&[], "SELECT lower('É')"), "É");
 }
