@@ -186,8 +186,12 @@ fn with_part_order(statement: &Statement, table: TableId) -> bool {
         statement.changes(parent) > 0 && statement.children(parent).into_iter().any(|child| statement.writes(child) > 0)
     });
     let is_observed = written().any(|other| statement.with_attachments().contains(&&Fact::Observes(other)));
+    let mut triggers = written().flat_map(|other| statement.attachments(other));
+    let meets_trigger = triggers.any(|fact| matches!(fact, Fact::Writes(other, _) if statement.writes(*other) > 0));
     let parts: usize = written().map(|other| statement.writes(other)).sum();
-    statement.has(Fact::WritingWith(table)) && parts > 1 && (meets_key || meets_reference || is_observed)
+    statement.has(Fact::WritingWith(table))
+        && parts > 1
+        && (meets_key || meets_reference || meets_trigger || is_observed)
 }
 
 /// Only PostgreSQL has a lock conflict, and not without the barrier.
