@@ -53,6 +53,19 @@ fn check_rules(node: &mut Node, here: &Here<'_>) -> Result<()> {
     inner.into_iter().try_for_each(|inner| check_rules(inner, here))
 }
 
+/// 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. The rewriter checks only the named relation.
+fn check_view_upsert(query: &Query, names: &Names) -> Result<()> {
+    /// `pg_rewrite.ev_type`.
+    const ON_UPDATE: u8 = b'2';
+    let has_rule = |table: u32| names.catalog().rules().any(|rule| rule.relation == table && rule.event == ON_UPDATE);
+    if query.write.as_ref().is_some_and(|write| write.views > 0 && write.on_conflict.is_some() && has_rule(write.table))
+    {
+        let message = "INSERT with ON CONFLICT clause cannot be used with table that has INSERT or UPDATE rules";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
+}
+
 /// The analyser casts a subquery's whole row to a row type only as `ROW(name.*)`. Writes that where `error` points; `false` for another error.
 fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
@@ -274,6 +287,7 @@ impl Statement {
         try_visit_mut(&mut query, |query| {
             function_alias::check(query)?;
             group_keys::check(query)?;
+            check_view_upsert(query, names)?;
             row_domains::check(query)?;
             query
                 .relations
@@ -281,7 +295,7 @@ impl Statement {
                 .try_for_each(|relation| column_definitions::attach(relation, own::takes_column_list))
         })?;
         each_query(&mut query, &mut own::put_in);
-        each_query(&mut query, &mut |query| c_collation::put_in(query, names));
+        c_collation::put_in(&mut query, names);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
         locators::put_in(&mut query)?;

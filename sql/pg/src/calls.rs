@@ -361,13 +361,20 @@ impl Spi for Calls<'_, '_> {
         if let Err(error) = self.host().begin_block() {
             *self.failed.borrow_mut() = Some(error);
         }
-        0
+        self.names_id()
     }
     fn release_sub(&self, _: usize) {
         self.end(true);
     }
-    fn rollback_sub(&self, _: usize) {
+    fn rollback_sub(&self, names_before: usize) {
         self.end(false);
+        // The rollback has undone the block's changes of the schema.
+        if self.names_id() != names_before {
+            match self.host().current_names() {
+                Ok(names) => names.iter().for_each(|names| self.here.rename(names)),
+                Err(error) => *self.failed.borrow_mut() = Some(error),
+            }
+        }
     }
     fn end_transaction(&self, commit: bool, chain: bool) -> Result<()> {
         self.failed.take().map_or(Ok(()), Err)?;
@@ -407,6 +414,11 @@ impl Spi for Calls<'_, '_> {
 }
 
 impl Calls<'_, '_> {
+    /// Differs once the names have been replaced. Earlier versions stay allocated until the statement ends.
+    fn names_id(&self) -> usize {
+        std::ptr::from_ref(self.here.now()).addr()
+    }
+
     fn end(&self, keep: bool) {
         if let Err(error) = self.host().end_block(keep) {
             *self.failed.borrow_mut() = Some(error);

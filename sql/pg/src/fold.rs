@@ -11,7 +11,7 @@ use rupg_types::{Value, oid};
 
 use crate::{
     here::Here,
-    tree::{Gate, Volatility, behaviour},
+    tree::{Gate, Volatility, behaviour, gives_others},
     unread,
     walk::{each_query, visit, visit_mut},
 };
@@ -108,6 +108,9 @@ fn survives_folding(query: &Query) -> bool {
         // Keys of grouping sets and conditions of barrier views are recognised by their form, which folding changes.
         survives &= query.grouping_sets.is_empty() && query.barrier.is_empty();
         survives &= !query.exprs().into_iter().any(tests_nested_row);
+        // An unread column may hold the outer reference that makes a volatile subquery run for each row.
+        survives &=
+            !query.relations.iter().any(|item| item.lateral && item.subquery.as_deref().is_some_and(gives_others));
     });
     survives
 }

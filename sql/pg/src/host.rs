@@ -71,6 +71,10 @@ pub trait Host: Send + Sync {
     fn execute(&self, statement: Statement, parameters: Vec<Value>, scope: CallScope) -> Result<Done>;
     /// What names mean once they cover a text that EXECUTE may run. `None` when they have covered it before.
     fn names_for(&self, text: &str) -> Result<Option<Arc<Names>>>;
+    /// What names mean in the session's catalog as it is now. `None`: there is no session.
+    fn current_names(&self) -> Result<Option<Arc<Names>>> {
+        Ok(None)
+    }
     /// The functions and triggers that the statement runs in.
     fn call_scope(&self) -> CallScope;
     /// The cursors that functions have opened.

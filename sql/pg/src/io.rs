@@ -78,12 +78,12 @@ pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> 
     calls::about(facts, oid).output(oid, value).map(Some)
 }
 
-/// The output function of `real` and `double precision`; nothing for other values. `shortest`: `extra_float_digits` is above 0.
-pub fn show_float(value: &Value, shortest: bool, out: &mut String) {
+/// The output function of `real` and `double precision`; nothing for other values.
+pub fn show_float(value: &Value, extra_float_digits: i32, out: &mut String) {
     let mut text = Vec::with_capacity(32);
     match value {
-        Value::Float4(number) => rupg_types::float4_out(*number, shortest.into(), &mut text),
-        Value::Float8(number) => rupg_types::float8_out(*number, shortest.into(), &mut text),
+        Value::Float4(number) => rupg_types::float4_out(*number, extra_float_digits, &mut text),
+        Value::Float8(number) => rupg_types::float8_out(*number, extra_float_digits, &mut text),
         _ => {}
     }
     out.push_str(&String::from_utf8_lossy(&text));

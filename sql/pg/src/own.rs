@@ -52,6 +52,8 @@ enum Run {
     Regex,
     /// With folded texts: see [`text_search`].
     TextSearch,
+    /// By [`text_search::tokens`].
+    TextTokens,
     /// By [`match_array`].
     MatchArray,
     /// From the values, their types and the settings.
@@ -82,6 +84,8 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (MATCH_ARRAY, Run::MatchArray),
+    (3715, Run::TextTokens),
+    (3716, Run::TextTokens),
     (NUMBER_INPUT, Run::Called(fifteen::number_input)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
@@ -173,6 +177,7 @@ pub(crate) fn uses_collation(function: u32) -> bool {
 /// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
 pub const SESSIONS: &[&str] = &[
     "col_description",
+    "current_query",
     "current_setting",
     "format_type",
     "has_*",
@@ -404,6 +409,7 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Text(_) | Run::Caseless) if is_c => newer()?,
         Some(Run::MatchArray) => match_array(call, arguments, is_c)?,
         Some(Run::TextSearch) => text_search::call(oid, call, arguments)?,
+        Some(Run::TextTokens) => return text_search::tokens(oid, call, arguments),
         Some(Run::Regex) => return unchanged(),
         Some(Run::Set(run)) => return run(arguments),
         Some(Run::SessionSet(run)) => return run(arguments, around.host),
@@ -416,7 +422,10 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
         // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
-        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
+        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => {
+            // The host knows the SET clauses of running functions.
+            value(function, arguments, around).ok().filter(|found| !found.is_null()).map_or_else(newer, Ok)?
+        }
         Some(Run::Regression) => regression::call(oid, call, arguments)?,
         Some(Run::Called(run)) => run(call, arguments)?,
         _ => value(function, arguments, around)?,
@@ -443,6 +452,7 @@ fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Valu
         | Run::Caseless
         | Run::Regex
         | Run::TextSearch
+        | Run::TextTokens
         | Run::MatchArray
         | Run::Sized(_)
         | Run::Called(_)

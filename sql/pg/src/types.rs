@@ -18,7 +18,6 @@ use rupg_types::Value;
 
 use crate::{
     Names,
-    compat::early_folding,
     extensions::base_type,
     fifteen,
     oids::{self, object_of},
@@ -80,7 +79,6 @@ pub(crate) fn restoring<'a, T>(names: impl FnOnce() -> Option<&'a Names>, work: 
 
 pub(crate) fn use_types(mut types: Vec<SessionType>) {
     types.extend(regression::aggregates(oids::OWN_FUNCTIONS));
-    types.extend(early_folding::operators());
     USED.set((0, 0));
     SWITCHES.set(SWITCHES.get() + 1);
     builtin::use_session_types(types);

@@ -2,7 +2,12 @@
 
 use std::sync::Arc;
 
-use catalog::{Table, error::SqlResult};
+use catalog::{
+    Table,
+    annotation::{Topic, WHOLE},
+    error::SqlResult,
+    system::oids,
+};
 
 use super::{
     Pending,
@@ -50,6 +55,10 @@ pub async fn drop(gateway: &Arc<Gateway>, pending: &mut Pending, table: &Table, 
     new.columns.push(create_table::row_id());
     (new.key, new.primary_key) = (vec![new.columns.len() - 1], None);
     sources.push(Source::RowId);
+    // A later primary key gets the same oid.
+    if table.annotation(Topic::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
+        new.annotate(Topic::Cluster, WHOLE, None);
+    }
     let what = "DROP CONSTRAINT of a primary key";
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), what }, alone).await
 }

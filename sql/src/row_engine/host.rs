@@ -268,6 +268,10 @@ impl pg::Host for SessionHost {
         within.sql = format!("{}\n{}", within.sql, needed.join(" ")).into();
         names::of(&within.sql, &catalog).map(Some).map_err(outside)
     }
+    fn current_names(&self) -> pg::Result<Option<Arc<pg::Names>>> {
+        let catalog = Arc::clone(&self.catalog.lock());
+        names::of(&self.within().sql, &catalog).map(Some).map_err(outside)
+    }
     fn call_scope(&self) -> CallScope {
         self.within.lock().scope.clone()
     }

@@ -94,6 +94,8 @@ struct Inbox {
 struct Activity {
     state: SessionState,
     query: Vec<u8>,
+    /// The uncut text, which only the session itself sees.
+    full_query: String,
     query_started_us: u64,
     state_changed_us: u64,
     application_name: String,
@@ -256,6 +258,9 @@ impl Backend {
     /// A statement starts.
     pub(crate) fn runs(&self, query: &str, now_us: u64) {
         let mut activity = self.activity.lock();
+        activity.full_query.clear();
+        activity.full_query.shrink_to(MAX_QUERY_BYTES);
+        activity.full_query.push_str(query);
         activity.query.clear();
         let shown = pg::without_passwords(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
         activity.query.extend_from_slice(shown.as_bytes());
@@ -284,6 +289,11 @@ impl Backend {
     /// The running statement.
     pub(crate) fn label(&self) -> Bytes {
         Bytes::copy_from_slice(&self.activity.lock().query)
+    }
+
+    /// `current_query()`: the text of the client's last message.
+    pub(crate) fn current_query(&self) -> String {
+        self.activity.lock().full_query.clone()
     }
 
     /// It waits for the client.

@@ -55,6 +55,7 @@ impl Session {
             _ => {}
         }
         match name {
+            "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
             "pg_cancel_backend" => self.signal(arguments, false).await,
             "pg_terminate_backend" => self.signal(arguments, true).await,

@@ -541,6 +541,10 @@ impl Session {
         pending.facts = Arc::new(self.facts());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
+        // A rewrite would fail on the duplicates whose checks are pending.
+        if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
+            self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
+        }
         let applied = self.apply(&mut pending, statement, &alone).boxed().await;
         // A statement that fails may have changed a type already.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {

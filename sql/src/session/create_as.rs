@@ -82,9 +82,9 @@ impl Session {
             return Ok(Made::Nothing);
         }
         let made = match create.with_data {
-            true => Made::Filled(
-                self.fill(format!("INSERT INTO {name} {}", create.query), (types, params)).await?.inserted()?,
-            ),
+            true => {
+                Made::Filled(self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?)
+            }
             false => Made::Empty,
         };
         if is_view {

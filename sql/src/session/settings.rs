@@ -37,6 +37,8 @@ enum Kind {
     OneOf(&'static [&'static str]),
     /// Only the default is implemented. Another value is 0A000.
     DefaultOnly,
+    /// An integer within these bounds.
+    Integer(i32, i32),
     /// Milliseconds, with an optional unit.
     Duration,
     /// A time zone.
@@ -85,7 +87,7 @@ const ROWS: &[Row] = &[
     row("standard_conforming_strings", "on", Kind::OneOf(&["on"]), true),
     row("TimeZone", "UTC", Kind::TimeZone, true),
     row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
-    row("extra_float_digits", "1", Kind::Free, false),
+    row("extra_float_digits", "1", Kind::Integer(-15, 3), false),
     row(SEARCH_PATH, "\"$user\", public", Kind::SearchPath, false),
     row(TEXT_SEARCH, pg::languages::DEFAULT, Kind::TextSearch, false),
     row("statement_timeout", "0", Kind::Duration, false),
@@ -110,7 +112,7 @@ const ROWS: &[Row] = &[
     row("max_index_keys", "32", Kind::Fixed, false),
     row("geqo", "on", BOOL, false),
     row("work_mem", "4MB", Kind::Free, false),
-    row("xmloption", "content", Kind::Free, false),
+    row("xmloption", "content", Kind::DefaultOnly, false),
     row("lc_collate", "C", Kind::Fixed, false),
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
     row("lc_messages", "C", Kind::Free, false),
@@ -408,6 +410,9 @@ impl Settings {
                     let message = format!("a session has at most {MAX_OWN} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
+                if name == "plpgsql.variable_conflict" && !value.is_empty() && !value.eq_ignore_ascii_case("error") {
+                    return Err(SqlError::unsupported(format!("{name} = {value}")));
+                }
                 if pg::extensions::default_setting(&name).is_some() {
                     check_threshold(&name, value)?;
                 }
@@ -542,7 +547,7 @@ impl Settings {
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
             "bytea_output" => self.format.bytea_escape = value == "escape",
-            "extra_float_digits" => self.format.shortest_floats = value.parse::<i32>().is_ok_and(|n| n > 0),
+            "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             _ => {}
         }
         ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
@@ -579,6 +584,15 @@ impl Settings {
                     (_, "false" | "no" | "0") => "off".to_owned(),
                     _ => lower,
                 }
+            }
+            Kind::Integer(min, max) => {
+                let number: i32 = value.trim().parse().map_err(|_| invalid())?;
+                if !(min..=max).contains(&number) {
+                    let message =
+                        format!("{number} is outside the valid range for parameter \"{}\" ({min} .. {max})", row.name);
+                    return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                number.to_string()
             }
             Kind::Duration => shown_duration(duration(value).ok_or_else(invalid)?),
             Kind::TimeZone => zone::kept(value)?,

@@ -508,8 +508,8 @@ impl ColumnType {
 pub struct FormatSettings {
     /// For `timestamptz`.
     pub time_zone: pg::Zone,
-    /// `extra_float_digits` > 0: the shortest text that reads back as the same float.
-    pub shortest_floats: bool,
+    /// From -15 to 3. Above 0: the shortest text that reads back as the same float.
+    pub extra_float_digits: i32,
     /// For `clock_timestamp()` and `statement_timestamp()`; `None` outside of a session.
     pub clock: Option<Arc<dyn pg::facts::SessionClock>>,
     /// `bytea_output = escape` instead of hex.
@@ -536,7 +536,7 @@ impl Default for FormatSettings {
     fn default() -> Self {
         FormatSettings {
             time_zone: pg::Zone::utc(),
-            shortest_floats: true,
+            extra_float_digits: 1,
             clock: None,
             bytea_escape: false,
             date_format: pg::DateFormat::ISO_MDY,

@@ -18,7 +18,7 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
         zone: settings.time_zone.clone(),
         date_format: settings.date_format,
         interval_style: settings.interval_style,
-        extra_float_digits: i32::from(settings.shortest_floats),
+        extra_float_digits: settings.extra_float_digits,
         bytea_escape: settings.bytea_escape,
         text_search: settings.text_search,
         extensions: Arc::clone(&settings.extensions),

@@ -124,8 +124,8 @@ pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
 
 fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     match datum {
-        Datum::Float4(v) => pg::io::show_float(&pg::Value::Float4(*v), settings.shortest_floats, out),
-        Datum::Float8(v) => pg::io::show_float(&pg::Value::Float8(*v), settings.shortest_floats, out),
+        Datum::Float4(v) => pg::io::show_float(&pg::Value::Float4(*v), settings.extra_float_digits, out),
+        Datum::Float8(v) => pg::io::show_float(&pg::Value::Float8(*v), settings.extra_float_digits, out),
         Datum::Numeric(v) => v.format(out),
         Datum::Text(v) => {
             out.push_str(v.as_str());

@@ -9,7 +9,13 @@ use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
 
 use super::source::scope::strings;
-use crate::{Names, oids::object_of, own, parsed::parse, walk::each_node};
+use crate::{
+    Names,
+    oids::object_of,
+    own,
+    parsed::parse,
+    walk::{each_node, each_query},
+};
 
 /// `pg_collation.oid` of "C" and "POSIX".
 const C: u32 = 950;
@@ -93,13 +99,19 @@ pub(crate) fn put_in(query: &mut Query, names: &Names) {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
         (is_marked || matches!(&expr.kind, ExprKind::Func(call) if own::uses_collation(call.oid))).then_some(())
     };
-    if query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_affected).is_some()) {
-        Derivation { names, levels: Vec::new(), view_marks: Vec::new() }.query(query);
-    }
+    let mut targets = Vec::new();
+    each_query(query, &mut |query| {
+        targets.extend(query.write.as_ref().map(|write| (write.name.clone(), write.table)));
+        if query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_affected).is_some()) {
+            Derivation { names, targets: &targets, levels: Vec::new(), view_marks: Vec::new() }.query(query);
+        }
+    });
 }
 
 struct Derivation<'a> {
     names: &'a Names,
+    /// The names and oids of the tables that the statement writes.
+    targets: &'a [(String, u32)],
     /// For each query level, the innermost last: for each relation, which columns have the collation "C".
     levels: Vec<Vec<Vec<bool>>>,
     /// The marks of the view that is being read. rupg parses a view by itself.
@@ -126,7 +138,13 @@ impl Derivation<'_> {
             return (0..relation.columns.len()).map(|at| self.names.has_c_collation(relation.oid, at)).collect();
         };
         if relation.oid == 0 {
-            return self.query(inner);
+            let columns = self.query(inner);
+            // Generated columns read the new row from a subquery with the table's name. The row has the table's collations.
+            let is_new_row = relation.alias.is_none() && relation.cte.is_none();
+            return match self.targets.iter().rfind(|(name, _)| is_new_row && *name == relation.name) {
+                Some((_, table)) => (0..columns.len()).map(|at| self.names.has_c_collation(*table, at)).collect(),
+                None => columns,
+            };
         }
         let marks = marks_of_view(relation.oid, self.names).unwrap_or_default();
         let outer = std::mem::replace(&mut self.view_marks, marks);

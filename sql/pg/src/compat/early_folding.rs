@@ -1,35 +1,11 @@
 //! PL/pgSQL folds constants with rupg's own kernels, before FlareDB sees the query and replaces its functions.
 //!
 //! So the analyser must find the replacements by itself. They stand in a schema before `pg_catalog`.
+//! An operator cannot be hidden that way: rupg takes two operators with one signature for ambiguous.
 
-use rupg_pgcatalog::builtin::{self, SessionOperator, SessionType};
 use rupg_sql::token;
 
 use super::source::text::{Edits, Tokens};
-use crate::{oids::OWN_FUNCTIONS, own};
-
-/// `pg_operator.oid` of `numeric ^ numeric`. A comparison cannot be listed, because ANY and ALL call only rupg's kernels.
-const OPERATORS: [u32; 1] = [1038];
-
-/// The operators that call replaced functions.
-pub(crate) fn operators() -> impl Iterator<Item = SessionType> {
-    OPERATORS.into_iter().filter_map(builtin::operator_by_oid).map(|row| {
-        SessionType::Operator(SessionOperator {
-            oid: row.oid + OWN_FUNCTIONS,
-            name: row.name.to_owned(),
-            namespace: own::NAMESPACE,
-            kind: row.kind,
-            can_merge: false,
-            can_hash: false,
-            left: row.left,
-            right: row.right,
-            result: row.result,
-            commutator: 0,
-            negator: 0,
-            code: row.code + OWN_FUNCTIONS,
-        })
-    })
-}
 
 /// Keeps PL/pgSQL from folding `'É' ~* 'é'` with rupg's own operator, by a call that is not immutable.
 pub(super) fn protect_patterns(tokens: &Tokens<'_>, edits: &mut Edits) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
-use rupg_types::{Value, oid, unicode::zero_width};
+use rupg_types::{Record, Value, oid, unicode::zero_width};
 
 /// Separates words, and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
@@ -80,6 +80,27 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         (Err(error), Some(_)) => kernel(call, arguments).and(Err(error)),
         (result, _) => result,
     }
+}
+
+/// The rows of `ts_parse`. Tokens keep their case. No separator is in two tokens, so the separators are restored in their order.
+pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
+    let (Some(kernel), [parser @ (Value::Oid(_) | Value::Text(_)), Value::Text(text)]) =
+        (rupg_func::set_kernel(function), arguments)
+    else {
+        return Ok(Vec::new());
+    };
+    let separates = |sign: char| fold(sign, Input::Headline) == SEPARATOR;
+    let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));
+    let mut originals = text.chars().filter(|sign| separates(*sign));
+    let mut restore = |sign: char| if sign == SEPARATOR { originals.next().unwrap_or(sign) } else { sign };
+    let mut rows = Vec::new();
+    for mut row in kernel(call, &[parser.clone(), Value::Text(folded)])? {
+        if let Some(Value::Text(token)) = row.last_mut() {
+            *token = String::from_iter(token.chars().map(&mut restore));
+        }
+        rows.push(Value::Record(Box::new(Record::new(vec![oid::INT4, oid::TEXT], row))));
+    }
+    Ok(rows)
 }
 
 /// Valid JSON, with the characters beyond ASCII in the place of their escapes.

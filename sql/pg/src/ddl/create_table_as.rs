@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
-    nodes::{CreateTableAsStmt, IntoClause, ObjectType},
+    nodes::{CreateTableAsStmt, IntoClause, Node, ObjectType},
     token,
 };
 
@@ -11,7 +11,7 @@ use super::{
     source::{Source, required},
     storage,
 };
-use crate::policy::words;
+use crate::{compat::source::text::Tokens, parsed::parse, policy::words};
 
 /// A statement that creates a relation with the columns of a query.
 #[derive(Clone, Debug)]
@@ -34,6 +34,21 @@ impl CreateTableAs {
         storage::check_access_method(into.accessMethod.as_deref())?;
         let table = CreateTable::empty(into.rel.as_deref(), &into.options, into.onCommit, source)?;
         Ok(CreateTableAs { table, columns: words(&into.colNames), query, query_at, with_data: !into.skipData })
+    }
+
+    /// The INSERT that fills the table with this quoted name. A WITH clause that writes must stay at the top level.
+    pub fn insert_statement(&self, table: &str) -> Result<String> {
+        let writes =
+            |cte: &Node| matches!(cte, Node::CommonTableExpr(it) if !matches!(it.ctequery, Some(Node::SelectStmt(_))));
+        let mut start = 0;
+        if let Some(Node::SelectStmt(select)) = parse(&self.query)?.pop().map(|parsed| parsed.node)
+            && select.withClause.as_ref().is_some_and(|with| with.ctes.iter().flatten().any(writes))
+        {
+            let tokens = Tokens::new(&self.query);
+            start = tokens.all.get(tokens.until(0, &["select", "table", "values"])).map_or(0, |main| main.start);
+        }
+        let (with, main) = self.query.split_at(start);
+        Ok(format!("{with}INSERT INTO {table} {main}"))
     }
 
     pub(super) fn read(node: &CreateTableAsStmt, source: &Source<'_>) -> Result<Self> {
