@@ -27,6 +27,8 @@ pub enum Topic {
     LocalCheck = 8,
     /// Of the table: UNLOGGED. Its rows are replicated and durable all the same. The text is empty.
     Unlogged = 9,
+    /// Of the table: the storage id to which its rows were last copied. It tells a rewrite from a TRUNCATE or a bulk load.
+    LastRewrite = 10,
 }
 
 /// The part that means the table itself. Any other part is the id of a column, an index or a check. Ids are never used again.

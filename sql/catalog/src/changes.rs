@@ -36,6 +36,8 @@ pub struct Changes {
     pub dropped_objects: Vec<u32>,
     /// All roles, when one of them has changed.
     pub roles: Option<Arc<Roles>>,
+    /// The committed roles that `roles` were made from.
+    pub base_roles: Option<Arc<Roles>>,
     /// Changed protections.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// Value ids nobody goes on with.
@@ -67,6 +69,16 @@ impl Changes {
             .chain(self.put_sequences.iter().cloned().map(Record::Sequence))
             .chain(self.roles.clone().map(Record::Roles))
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
+    }
+
+    /// Merges the changes of roles with those that were committed since. After a conflict nothing changes, and the commit fails.
+    pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
+        if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
+            && base.version < newest.roles().version
+            && let Some(merged) = crate::role_merge::merge(base, ours, newest.roles())
+        {
+            (self.base_roles, self.roles) = (Some(Arc::clone(newest.roles())), Some(Arc::new(merged)));
+        }
     }
 
     /// A catalog with the changes.
@@ -123,7 +135,6 @@ impl Changes {
         if self.put_sequences.iter().any(is_stale) {
             return Err(conflict("the sequence"));
         }
-        // What the transaction has checked was about all roles.
         if self.roles.as_ref().is_some_and(|roles| roles.version != newest.roles().version + 1) {
             return Err(conflict("roles"));
         }

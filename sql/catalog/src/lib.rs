@@ -54,6 +54,7 @@ pub mod planted;
 pub mod protection;
 pub mod record;
 pub mod role;
+mod role_merge;
 pub mod sequence;
 mod shared_map;
 pub mod snapshot;

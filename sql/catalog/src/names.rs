@@ -81,7 +81,9 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     wanted.follow();
     let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
     let views = wanted.objects.values().filter(|object| object.kind == ObjectKind::View);
-    views.map(|view| (view.id, Mode::AccessShare)).chain(wanted.tables.keys().map(|id| (*id, mode))).collect()
+    let tables =
+        wanted.tables.keys().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
+    views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
 /// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.

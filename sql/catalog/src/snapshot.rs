@@ -117,7 +117,7 @@ pub struct CatalogSnapshot {
     searched: Searched,
     /// From then on this gateway knows of every change.
     known_from: Timestamp,
-    /// Tables that were made, or had a partition detached concurrently, while this gateway ran, and when it heard of them.
+    /// Tables that were made, or had a partition attached or detached, while this gateway ran, and when it heard of them.
     made_by: SharedMap<u32, Timestamp>,
     /// Tables that changed while this gateway ran.
     histories: SharedMap<u32, TableHistory>,
@@ -547,7 +547,7 @@ impl CatalogSnapshot {
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
                 (Some(old), Some(new)) if old.version != new.version => {
-                    if old.family.detach_pending != new.family.detach_pending {
+                    if old.family.partitioned_by.is_some() && !old.family.has_same_children(&new.family) {
                         self.made_by.insert(id, ts);
                     }
                     (Change::between(old, new), new.has_index_beyond(old))
@@ -586,7 +586,15 @@ impl CatalogSnapshot {
     pub fn usable_from(&self, table: u32) -> Timestamp {
         self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
     }
-    /// Whether a table was truncated or rewritten after `ts`. A snapshot at `ts` cannot read it then.
+    /// Whether a table was created after `ts`, or has got other partitions.
+    pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.made_by.get(&table).is_some_and(|made| *made > ts.max(self.known_from))
+    }
+    /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
+    pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
+    }
+    /// Whether a table's rows were copied to a new storage after `ts`. A snapshot at `ts` cannot read it then.
     pub fn is_rewritten_since(&self, table: u32, ts: Timestamp) -> bool {
         self.histories.get(&table).is_some_and(|history| history.rewritten_at > ts)
     }

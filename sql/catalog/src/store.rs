@@ -3,7 +3,7 @@
 //! ```text
 //!   table 1  descriptors   table id u32              → descriptor (record.rs)
 //!   table 2  names         not used any more; older backups have rows
-//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup
+//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup, 3 last role oid
 //!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
 //!   table 5  sequences     sequence id u32           → descriptor (record.rs)
 //!   table 6  values        value id u32              → called u8 ‖ last i64  changed in transactions of their own
@@ -68,6 +68,8 @@ pub const CATALOG_VERSION: u32 = 0;
 pub const NEXT_ID: u32 = 1;
 /// The counter that tells of a restore.
 pub const RESTORED: u32 = 2;
+/// The counter that has the highest oid which was reserved for a role.
+const LAST_ROLE_OID: u32 = 3;
 /// The value of [`NEXT_ID`] during a restore.
 pub const RESTORING: u64 = u64::MAX;
 
@@ -152,6 +154,22 @@ pub(super) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> 
     Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
 }
 
+/// An oid above `last_oid` for a new role, which no other transaction gets. 55000 during a restore.
+pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        next_id(&txn).await?;
+        let oid = counter(&txn, LAST_ROLE_OID).await?.unwrap_or(0).max(u64::from(last_oid)).saturating_add(1);
+        set_counter(&txn, LAST_ROLE_OID, oid)?;
+        match commit(&txn).await {
+            Ok(_) => return u32::try_from(oid).map_err(|_| corrupt("role oids are used up")),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Roles are being created by too many statements at once."))
+}
+
 /// The id that the next object gets. 55000 during a restore.
 pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
     match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
@@ -212,9 +230,10 @@ pub async fn write(
     changes: &Changes,
     locks: Option<(SessionId, Vec<u32>)>,
 ) -> SqlResult<Version> {
-    let (written, (session, tables)) = (written(changes), locks.unwrap_or_default());
+    let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
-    let others = written.iter().map(|row| row.key.clone()).chain([journal::slot(known.version + 1)]);
+    let others =
+        Vec::from_iter(written(&changes).into_iter().map(|row| row.key).chain([journal::slot(known.version + 1)]));
     let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
     let newest = version_of(stored.next().flatten())?;
     for (table, record) in tables.into_iter().zip(stored) {
@@ -223,19 +242,21 @@ pub async fn write(
         table_locks::put(txn, table, &holders)?;
     }
     if newest == known.version {
+        changes.rebase_roles(known);
         changes.check(known)?;
     } else {
         let catalog = catch_up(&client.begin().await?, known).await?;
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
+        changes.rebase_roles(&catalog);
         changes.check(&catalog)?;
         locked(txn, vec![journal::slot(newest + 1)]).await?;
     }
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
-    let version = journal::write(txn, newest + 1, written)?;
+    let version = journal::write(txn, newest + 1, written(&changes))?;
     changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
-    garbage::put(txn, owner, changes)?;
+    garbage::put(txn, owner, &changes)?;
     Ok(version)
 }
 

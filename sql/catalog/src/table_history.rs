@@ -4,14 +4,19 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use proto::Timestamp;
 
-use crate::descriptor::{Table, TableDescriptor};
+use crate::{
+    annotation::{Topic, WHOLE},
+    descriptor::{Table, TableDescriptor},
+};
 
 /// When a gateway has learned of the changes of one table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TableHistory {
     /// The last change of its storage, columns, indexes or inheritance.
     pub(crate) changed_at: Timestamp,
-    /// The last move of its rows to other keys.
+    /// The last change of its storage or its key.
+    pub(crate) replaced_at: Timestamp,
+    /// The last such change that was neither a TRUNCATE nor a bulk load.
     pub(crate) rewritten_at: Timestamp,
     /// By index id: the first timestamp at which the index is known to be complete.
     pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
@@ -22,7 +27,11 @@ impl TableHistory {
     pub(crate) fn record(&mut self, old: &TableDescriptor, new: &TableDescriptor, ts: Timestamp) {
         let key = |table: &TableDescriptor| Vec::from_iter(table.key.iter().map(|at| table.columns[*at].id));
         if old.storage_id != new.storage_id || key(old) != key(new) {
-            self.rewritten_at = ts;
+            self.replaced_at = ts;
+            let is_copied = old.annotation(Topic::LastRewrite, WHOLE) != new.annotation(Topic::LastRewrite, WHOLE);
+            if is_copied || key(old) != key(new) || new.family.materialized.is_some() {
+                self.rewritten_at = ts;
+            }
         }
         self.indexed_at.retain(|id, _| new.stored_indexes().any(|(known, _)| known == *id));
         let added = new.stored_indexes().filter(|index| index.1 && !old.stored_indexes().any(|known| known == *index));

@@ -128,7 +128,7 @@ async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: us
     }
     for said in checks {
         id += 1;
-        let check = check::described(pending, &table, said, id, &names)?;
+        let check = check::described(pending, &table, said, id, &names[1..])?;
         names.push(check.name.clone());
         table.checks.push(check);
     }

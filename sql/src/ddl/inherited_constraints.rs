@@ -6,6 +6,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
+    name::quoted,
     names,
 };
 use pg::{
@@ -136,7 +137,13 @@ fn values_conflict(
 ) -> SqlResult<bool> {
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
-        [Some(text), Some(other_text)] => differ(catalog, (table, text), (other_table, other_text)),
+        [Some(text), Some(other_text)] => {
+            // Beside the column an untyped literal gets the column's type. Unrelated types make that an error.
+            let [typed, other_typed] =
+                [text, other_text].map(|text| format!("COALESCE({text}, {})", quoted(&column.name)));
+            Ok(differ(catalog, (table, text), (other_table, other_text))?
+                && differ(catalog, (table, &typed), (other_table, &other_typed)).unwrap_or(true))
+        }
         _ => Ok(false),
     }
 }

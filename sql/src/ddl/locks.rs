@@ -116,9 +116,14 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// A table that gets or loses an heir. Its default partition changes, and the tables that it references get a referrer.
+    /// A table that gets or loses an heir.
     fn parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
+        self.around_parent(table);
+    }
+
+    /// The default partition changes with a new heir, and the tables that the parent references get a referrer.
+    fn around_parent(&mut self, table: &TableDescriptor) {
         self.defaults(table);
         table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
     }
@@ -235,6 +240,14 @@ impl<'a> Locks<'a> {
                         self.sequence(sequence, mode);
                     }
                 }
+                AlterAction::Attach(partition, _) => {
+                    self.around_parent(table);
+                    self.named(partition, Mode::AccessExclusive);
+                    let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
+                    Vec::from_iter(referrers.copied())
+                        .into_iter()
+                        .for_each(|child| self.add(child, Mode::ShareRowExclusive));
+                }
                 AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
                     self.named(partition, Mode::ShareUpdateExclusive);
                     table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
@@ -259,6 +272,7 @@ fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
         AlterAction::AttachIndex(_) => return None,
         _ if of_index => Mode::ShareUpdateExclusive,
         AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
+        | AlterAction::Attach(..)
         | AlterAction::Hint(_)
         | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
         AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {

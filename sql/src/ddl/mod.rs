@@ -128,6 +128,7 @@ impl Pending {
         if base.version == self.base_version {
             return;
         }
+        self.changes.rebase_roles(base);
         let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
@@ -250,6 +251,7 @@ impl Pending {
     /// Roles have changed.
     pub fn put_roles(&mut self, mut roles: Roles) {
         if self.changes.roles.is_none() {
+            self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
             roles.version += 1;
         }
         let roles = Arc::new(roles);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     Fence, Sequence, Table, TableDescriptor,
+    annotation::{Topic, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     garbage,
     planted::Planted,
@@ -111,6 +112,7 @@ pub async fn rewrite(
     let reader = alone.reader(gateway, &[old], rewrite.what).await?;
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.storage_id = storage_id;
+    rewrite.new.annotate(Topic::LastRewrite, WHOLE, Some(storage_id.to_string()));
     alone.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier = Copier::new((gateway, &alone.backend), old, rewrite, alone.settings.clone());
     let copied = async {

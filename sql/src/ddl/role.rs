@@ -24,7 +24,8 @@ use crate::login::{Verifier, parse_rules};
 const RESERVED: &str = "pg_";
 
 /// Runs a statement; its tag and notices. Errors are PostgreSQL's.
-pub fn run(
+pub async fn run(
+    client: &kv::Client,
     pending: &mut Pending,
     statement: &RoleStatement,
     format: &FormatSettings,
@@ -35,7 +36,7 @@ pub fn run(
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(&catalog, options)?;
-            create(&mut roles, name, (options, format), &mut notices)?;
+            create(client, &mut roles, name, (options, format), &mut notices).await?;
             let own = vec![RoleName::Named(name.clone())];
             for (granted, members, admin) in
                 [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)]
@@ -219,14 +220,15 @@ fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
     }
 }
 
-fn create(
+async fn create(
+    client: &kv::Client,
     roles: &mut Roles,
     name: &str,
     options: (&RoleOptions, &FormatSettings),
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     check_new(roles, name)?;
-    roles.last_oid += 1;
+    roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
     let mut role =
         Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
     set(&mut role, options, notices)?;

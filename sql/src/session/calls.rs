@@ -187,7 +187,12 @@ impl Session {
     }
 
     /// Takes weak table locks. `false` after a wait, or when `catalog` is out of date: the caller looks its tables up again.
-    async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
+    pub(super) async fn try_enter(
+        &mut self,
+        tables: &[(u32, Mode)],
+        catalog: &CatalogSnapshot,
+        sql: &str,
+    ) -> SqlResult<bool> {
         match self.enter_fence(tables, catalog, self.is_past())? {
             Entered::Yes => return Ok(true),
             Entered::Blocked(table, mode) => {
@@ -240,7 +245,7 @@ impl Session {
             None => self.reader().await.map(|(reader, filling)| (reader.within(&within.fills), filling))?,
         };
         let tables = table_locks(&plan, Linked::No);
-        self.usable(&StatementPlan { tables, ..StatementPlan::plain(PlanKind::Empty) }, reader.main())?;
+        self.usable(&StatementPlan { tables, ..StatementPlan::plain(PlanKind::Empty) }, &reader).await?;
         let now_us = self.open(false)?.now_us;
         let settings = self.settings_at(now_us);
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));

@@ -624,7 +624,9 @@ impl Session {
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Role(statement) => role::run(pending, statement, &self.settings.format)?,
+            SchemaStatement::Role(statement) => {
+                role::run(gateway.client(), pending, statement, &self.settings.format).await?
+            }
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all).await?)

@@ -27,12 +27,19 @@ pub(super) struct Analysis {
 
 impl StatementPlan {
     /// The oids of the relations and functions that the statement names.
-    fn dependencies(&self) -> BTreeSet<u32> {
+    pub(super) fn dependencies(&self) -> BTreeSet<u32> {
         match &self.kind {
             PlanKind::Key(plan) => BTreeSet::from([pg::oids::oid_of(plan.target().table.id)]),
             PlanKind::Rows(plan) => plan.parts.iter().flat_map(|part| part.statement.named_objects()).collect(),
             _ => BTreeSet::new(),
         }
+    }
+
+    /// Whether a partition of one of its tables was attached or detached between its planning and `catalog`.
+    fn has_other_partitions(&self, catalog: &CatalogSnapshot) -> bool {
+        let PlanKind::Rows(plan) = &self.kind else { return false };
+        let mut versions = self.tables.iter().filter_map(|(id, _)| plan.catalog.by_id(*id).zip(catalog.by_id(*id)));
+        versions.any(|(old, new)| !old.family.has_same_children(&new.family))
     }
 }
 
@@ -69,6 +76,12 @@ impl Session {
     pub(super) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let actor = snapshot.searched().actor;
         if portal.plan.version == snapshot.version && !snapshot.private && portal.plan.actor == actor {
+            return Ok(());
+        }
+        // A cursor reads the partitions that it has locked at DECLARE.
+        if self.transaction.open().is_some_and(|open| open.reading.is_some())
+            && portal.plan.has_other_partitions(snapshot)
+        {
             return Ok(());
         }
         if portal.prepared.unparsed {

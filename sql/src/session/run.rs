@@ -19,7 +19,7 @@ use catalog::{
     types::{Datum, PgType, values},
 };
 use futures::FutureExt;
-use kv::Txn;
+use kv::{ScanOptions, Txn};
 use pg::{WriteKind, authority::Authority};
 
 use super::{
@@ -35,6 +35,7 @@ use crate::{
     counters::{Counter, statements},
     dml::{Isolation, Links, RowLocking, locking},
     keyplan::{KeyPlan, run as keyrun},
+    reader::Reader,
     row_engine::{self, Around, Budget, Call, Given, RowPlan, Within},
     work::Work,
 };
@@ -55,6 +56,18 @@ where
     F: Future<Output = SqlResult<T>>,
 {
     session.guard().run(work)
+}
+
+/// Whether `txn` sees a row or an index entry under a storage id.
+async fn has_keys(txn: Txn, storage_id: u32) -> SqlResult<bool> {
+    let range = catalog::store::rows_of(storage_id);
+    let mut scan = txn.scan(ScanOptions { range, limit: 1, keys_only: true, ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        if !page.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Session {
@@ -163,7 +176,10 @@ impl Session {
                 self.declare((&declare, &portal.prepared.sql), types, portal.params.clone()).await
             }
             PlanKind::Explain(explain) => self.explain_statement(&explain, single).await,
-            PlanKind::Prepare(prepare) => self.prepare_named(&prepare, &portal.prepared.sql),
+            PlanKind::Prepare(prepare) => {
+                let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
+                Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
+            }
             PlanKind::Fetch(fetch) => self.fetch_from(&fetch).await,
             PlanKind::Key(_) | PlanKind::Rows(_) => {
                 Err(SqlError::internal("a statement about rows among the commands"))
@@ -266,9 +282,28 @@ impl Session {
         }
         // Nothing was read yet, so a snapshot that cannot read the tables is replaced.
         if let Some(ts) = early_snapshot
-            && portal.plan.tables.iter().any(|(id, _)| self.snapshot().is_rewritten_since(*id, ts))
+            && portal.plan.tables.iter().any(|(id, _)| self.snapshot().is_replaced_since(*id, ts))
         {
             self.open(false)?.unread = true;
+        }
+        Ok(())
+    }
+
+    /// In a transaction block, PREPARE takes the transaction's snapshot and locks the tables that its statement names.
+    async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
+        let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
+        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
+        let mut catalog = self.snapshot();
+        if self.snapshot_before_wait().await?.is_some() {
+            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
+        }
+        while !self
+            .try_enter(&tables, &catalog, &prepared.sql)
+            .await
+            .inspect_err(|_| _ = self.statements.remove(name))?
+        {
+            catalog = self.snapshot();
         }
         Ok(())
     }
@@ -356,7 +391,7 @@ impl Session {
         (locking, links): (Option<RowLocking>, Option<Links>),
     ) -> SqlResult<Running> {
         let (reader, filling) = self.reader().await?;
-        self.usable(statement, reader.main())?;
+        self.usable(statement, &reader).await?;
         let now_us = self.open(false)?.now_us;
         let settings = self.settings_at(now_us);
         let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
@@ -465,16 +500,25 @@ impl Session {
         Ok(Given::Rows(count, rows))
     }
 
-    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot older than a table's storage.
-    pub(super) fn usable(&self, plan: &StatementPlan, txn: &Txn) -> SqlResult<()> {
-        let snapshot = self.snapshot();
+    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot that cannot read a table.
+    ///
+    /// A new storage is filled before its transaction commits. So an older snapshot may read it only if it sees none of those rows.
+    pub(super) async fn usable(&mut self, plan: &StatementPlan, reader: &Reader) -> SqlResult<()> {
+        let catalog = self.snapshot();
         if self.is_past() {
-            return self.unchanged_since(plan, &snapshot);
+            return self.unchanged_since(plan, &catalog);
         }
         // A snapshot that is still to be taken is later than everything that is known here.
-        let read_ts = txn.read_ts_taken().unwrap_or(proto::Timestamp::MAX);
-        for (id, _) in &plan.tables {
-            if snapshot.is_rewritten_since(*id, read_ts) {
+        let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
+        let isolation = self.open(false)?.isolation;
+        for &(id, _) in &plan.tables {
+            let is_replaced = catalog.is_replaced_since(id, read_ts);
+            if (is_replaced || (isolation.keeps_snapshot() && catalog.is_created_since(id, read_ts)))
+                && let Some(table) = catalog.by_id(id)
+                && (catalog.is_rewritten_since(id, read_ts)
+                    || (is_replaced && isolation != Isolation::RepeatableRead)
+                    || Box::pin(has_keys(reader.main().client().begin_at(read_ts), table.storage_id)).await?)
+            {
                 return Err(SqlError::serialization("A table was changed since the transaction began."));
             }
         }

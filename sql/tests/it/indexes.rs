@@ -290,9 +290,7 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     }
     run(&mut connect(&gateway), "UPDATE t SET v = 8").await.expect("a change behind the snapshot");
     run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
-    // PostgreSQL finds the row; to find none would be wrong.
-    let refused = run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect_err("the entry is younger");
-    assert_eq!(refused.sqlstate, SqlState::SERIALIZATION_FAILURE);
+    assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("the row without its entry"), Some(1));
     run(&mut session, "ROLLBACK").await.expect("an end");
     for sql in ["BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE INDEX t_v ON t (v)"] {
         run(&mut session, sql).await.expect(sql);

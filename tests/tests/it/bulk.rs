@@ -245,7 +245,7 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     for (value, code) in [("g % 19999 + 1", "23505"), ("20000 - g", "23514"), ("nullif(g, 19000)", "23502")] {
         assert_eq!(refusal(&client, &insert(value)).await, code);
     }
-    rows(&other, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM witness").await;
+    rows(&other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM witness").await;
     rows(&client, &insert("g + 1")).await;
     assert_eq!(refusal(&other, "SELECT * FROM t").await, "40001", "the table has a new storage id");
     assert_eq!(rows(&client, "SELECT count(*), (SELECT id FROM t WHERE n = 78) FROM t").await, "20000|77");

@@ -1,0 +1,81 @@
+//! The three-way merge of the record of all roles, for concurrent transactions that change different parts of it. PURE.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Roles;
+
+/// `ours` and `theirs` both descend from `base`. Returns the successor of `theirs` with our changes.
+///
+/// `None` if both have changed one entry in different ways, or if the result breaks an invariant that each side has checked alone.
+pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles> {
+    let sides = [base, ours, theirs];
+    let merged = Roles {
+        version: theirs.version + 1,
+        secret: if theirs.secret.is_empty() { ours.secret.clone() } else { theirs.secret.clone() },
+        last_oid: ours.last_oid.max(theirs.last_oid),
+        all: merge_lists(sides.map(|side| side.all.as_slice()), |role| role.oid)?,
+        memberships: merge_lists(sides.map(|side| side.memberships.as_slice()), |entry| (entry.role, entry.member))?,
+        defaults: merge_lists(sides.map(|side| side.defaults.as_slice()), |entry| {
+            (entry.role, entry.database, entry.name.clone())
+        })?,
+        login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
+        database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
+        database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
+    };
+    let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
+    (is_consistent(&merged) && (admits_superuser(&merged) || !admits_superuser(theirs))).then_some(merged)
+}
+
+/// Names are unique, entries refer to roles that exist, and memberships have no cycle.
+fn is_consistent(roles: &Roles) -> bool {
+    let oids = BTreeSet::from_iter(roles.iter().map(|role| role.oid));
+    let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member]);
+    BTreeSet::from_iter(roles.all.iter().map(|role| &role.name)).len() == roles.all.len()
+        && members.chain(roles.defaults.iter().filter_map(|entry| entry.role)).all(|oid| oids.contains(&oid))
+        && roles.memberships.iter().all(|entry| !roles.reached(entry.role, false).contains(&entry.member))
+}
+
+fn merge_values<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
+    if ours == base { Some(theirs) } else { (theirs == base || theirs == ours).then_some(ours) }
+}
+
+fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3]) -> Option<BTreeMap<K, V>> {
+    let mut merged = BTreeMap::new();
+    for key in sides[1].keys().chain(sides[2].keys()) {
+        if let Some(value) = merge_values(sides.map(|side| side.get(key)))? {
+            merged.insert(key.clone(), value.clone());
+        }
+    }
+    Some(merged)
+}
+
+/// Keeps their order. Our new entries come last.
+fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(sides: [&[V]; 3], key: impl Fn(&V) -> K) -> Option<Vec<V>> {
+    let maps: [BTreeMap<K, &V>; 3] = sides.map(|side| side.iter().map(|entry| (key(entry), entry)).collect());
+    let mut merged = merge_maps(maps.each_ref())?;
+    Some(sides[2].iter().chain(sides[1]).filter_map(|entry| merged.remove(&key(entry))).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Role, role::Membership};
+
+    fn roles(names: &[(u32, &str)], grants: &[(u32, u32)]) -> Roles {
+        let all = names.iter().map(|&(oid, name)| Role { oid, name: name.to_owned(), ..Role::default() });
+        let grants = grants.iter().map(|&(role, member)| Membership { role, member, grantor: role, admin: false });
+        Roles { all: all.collect(), memberships: grants.collect(), ..Roles::default() }
+    }
+
+    #[test]
+    fn changes_that_contradict_each_other_do_not_merge() {
+        let both = [(1, "a"), (2, "b")];
+        let base = roles(&both, &[]);
+        let (grant, rename) = (roles(&both, &[(1, 2)]), roles(&[(1, "c"), (2, "b")], &[]));
+        assert!(merge(&base, &grant, &rename).is_some());
+        assert!(merge(&base, &grant, &roles(&both, &[(2, 1)])).is_none(), "a cycle");
+        assert!(merge(&base, &grant, &roles(&both[1..], &[])).is_none(), "a member of a dropped role");
+        assert!(merge(&base, &rename, &roles(&both[1..], &[])).is_none(), "a change of a dropped role");
+        assert!(merge(&base, &rename, &roles(&[(1, "a"), (2, "c")], &[])).is_none(), "one name twice");
+    }
+}
