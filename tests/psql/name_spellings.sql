@@ -32,7 +32,7 @@ CREATE FUNCTION always(varchar, varchar) RETURNS bool RETURN true;
 CREATE OPERATOR = (LEFTARG = varchar, RIGHTARG = varchar, FUNCTION = always);
 CREATE OPERATOR <> (LEFTARG = varchar, RIGHTARG = varchar, FUNCTION = always);
 CREATE OPERATOR ~~ (LEFTARG = varchar, RIGHTARG = varchar, FUNCTION = always);
-SELECT nullif('a'::varchar, 'b'::varchar);
+SELECT CASE 'a'::varchar WHEN 'b'::varchar THEN 'same' END;
 SELECT 'a'::varchar != 'a'::varchar, 'a'::varchar LIKE 'b'::varchar;
 -- A name is cut to 63 bytes.
 SET client_min_messages = warning;

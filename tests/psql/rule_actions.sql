@@ -60,3 +60,32 @@ RESET ROLE;
 TABLE open ORDER BY n;
 ALTER VIEW front OWNER TO pg_signal_backend;
 EXECUTE put(3);
+-- A rule's condition reads as the owner, even if the statement reads the same table.
+SET ROLE pg_monitor;
+INSERT INTO open SELECT 42 FROM secret;
+RESET ROLE;
+SELECT count(*) FROM open WHERE n = 42;
+-- An action sees only the rows that the user may update.
+CREATE POLICY tiny ON secret AS RESTRICTIVE FOR UPDATE USING (n < 5);
+CREATE RULE note AS ON UPDATE TO secret DO ALSO INSERT INTO copies VALUES (-OLD.n);
+INSERT INTO secret VALUES (1);
+GRANT UPDATE ON secret TO pg_monitor;
+SET ROLE pg_monitor;
+UPDATE secret SET n = 2;
+RESET ROLE;
+TABLE copies ORDER BY n;
+-- A view need not be writable before the write runs. A dump has its triggers last.
+CREATE VIEW late AS SELECT 1 AS n;
+CREATE TABLE early (n int);
+CREATE RULE pass AS ON INSERT TO early DO INSTEAD INSERT INTO late VALUES (NEW.n);
+SET check_function_bodies = off;
+CREATE FUNCTION pass() RETURNS void BEGIN ATOMIC INSERT INTO late VALUES (101); END;
+INSERT INTO early VALUES (100);
+CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO copies VALUES (NEW.n); RETURN NEW; END';
+CREATE TRIGGER keep INSTEAD OF INSERT ON late FOR EACH ROW EXECUTE FUNCTION keep();
+ALTER VIEW late RENAME TO later;
+INSERT INTO early VALUES (100);
+SELECT pass();
+TABLE copies ORDER BY n;
+DROP TRIGGER keep ON later;
+SELECT rulename FROM pg_rules WHERE tablename = 'early';

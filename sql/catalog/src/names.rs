@@ -123,25 +123,23 @@ const GROUP_IDS: u32 = 32;
 
 /// Groups for objects or tables, whose ids ascend. A new object changes only one group. Operators name each other, and stay together.
 ///
-/// An object that cannot be made is in no group, so that the system tables still list the others.
+/// An object that cannot be made is an error. Leaving it out would let a dump succeed without it.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
     let place = |id: u32| match snapshot.object(id) {
         Some(object) if object.kind == ObjectKind::Operator => 0,
         Some(_) => id / GROUP_IDS,
         None => id / (GROUP_IDS * GROUP_IDS),
     };
-    let mut groups = Vec::new();
-    for ids in Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)) {
-        match group(ids.to_vec(), snapshot) {
-            Ok(whole) => groups.push(whole),
-            Err(error) if error.sqlstate == crate::error::SqlState::QUERY_CANCELED => return Err(error),
-            Err(error) => {
-                tracing::warn!(%error, "a stored object cannot be made");
-                groups.extend(ids.iter().filter_map(|id| group(vec![*id], snapshot).ok()));
-            }
+    let with_hint = |error: crate::error::SqlError, ids: &[u32]| {
+        let mut unbound =
+            ids.iter().filter_map(|id| snapshot.object(*id)).filter(|object| object.is_bindable() && !object.is_bound);
+        match unbound.find(|object| about(object.id, snapshot).is_err()) {
+            Some(object) => error.with_hint(format!("Drop {}.{}, and create it again.", object.schema, object.name)),
+            None => error,
         }
-    }
-    Ok(groups)
+    };
+    let make = |ids: &[u32]| group(ids.to_vec(), snapshot).map_err(|error| with_hint(error, ids));
+    Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(make).collect()
 }
 
 fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {

@@ -11,7 +11,10 @@ use rupg_types::{Value, oid};
 use crate::{
     Facts, Names,
     binding::BoundRules,
-    compat::{c_collation, column_definitions, function_alias, group_keys, row_domains, volatile_keys, wait_policy},
+    compat::{
+        c_collation, column_definitions, column_privileges, function_alias, group_keys, row_domains, volatile_keys,
+        wait_policy,
+    },
     extensions::base_type,
     fifteen, fold,
     here::Here,
@@ -187,7 +190,9 @@ impl Statement {
         let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |here| {
-                wait_policy::restore(rupg_analyze::analyze(&node, here, &parameters)?, &node, names.catalog())
+                let mut query = rupg_analyze::analyze(&node, here, &parameters)?;
+                column_privileges::omit_defaults(&mut query, Some(&*node), &names, here);
+                wait_policy::restore(query, &node, names.catalog())
             });
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
@@ -275,8 +280,9 @@ impl Statement {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
         let mut refusal = None;
         if let Some(authority) = here.authority() {
+            column_privileges::add_excluded(&mut query, here);
             privileges::check_schemas(&query, authorship, here, &*authority)?;
-            row_security::apply(&mut query, here, names, &*authority, authorship.rule_relations())?;
+            row_security::apply(&mut query, here, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
         }
         query.perms.clear();

@@ -223,7 +223,9 @@ impl<'a, 'b> Calls<'a, 'b> {
             return Err(error);
         }
         let here = self.here.now();
-        let statement = Statement::settled_on(query.clone(), here.shared_names()?, here, None, authorship)?;
+        let mut query = query.clone();
+        crate::compat::column_privileges::omit_defaults(&mut query, None, here.shared_names()?, here);
+        let statement = Statement::settled_on(query, here.shared_names()?, here, None, authorship)?;
         statement.check_privileges()?;
         Ok(statement)
     }

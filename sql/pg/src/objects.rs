@@ -485,8 +485,15 @@ impl Names {
         let linked = extensions::linked(&parsed.node);
         let with_default = self.with_base_default(&parsed.node, facts);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
-        let defined = rupg_analyze::define(node, parsed.text(), &here, &mut changed, OWNER);
+        let mut defined = rupg_analyze::define(node, parsed.text(), &here, &mut changed, OWNER);
         drop(here);
+        let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
+        if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
+            let mut writable = self.clone();
+            writable.set_catalog(crate::compat::view_writes::with_writable_views(self.catalog())?);
+            changed = Catalog::clone(self.catalog());
+            defined = rupg_analyze::define(node, parsed.text(), &Here::naming(facts, &writable), &mut changed, OWNER);
+        }
         // A body in SQL may call its own function or need a correction, so it is checked again once the function exists.
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);

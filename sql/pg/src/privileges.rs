@@ -2,6 +2,8 @@
 //!
 //! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read through.
 
+use std::ops::Range;
+
 use rupg_analyze::{Env, Expr, ExprKind, FuncForm, PermInfo, Query};
 use rupg_common::Result;
 
@@ -28,6 +30,8 @@ pub(crate) enum Authorship {
         rule_relations: Vec<u32>,
         /// The least location in a rule's text.
         offset: usize,
+        /// The written relation, and the locations of the texts of its rules. The statement tests their conditions.
+        conditions: Vec<(u32, Range<usize>)>,
     },
 }
 

@@ -11,6 +11,8 @@
 //!
 //! Checks of written rows are unread WITH queries of their write, named by [`RowCheck`]. Every pass over the statement finds their tables there.
 
+use std::ops::Range;
+
 use rupg_analyze::{
     BoolOp, Column, Cte, Expr, ExprKind, FromItem, Join, JoinKind, Params, PermInfo, Query, Relation, Target, Var,
     Write, WriteKind,
@@ -25,7 +27,7 @@ use crate::{
     here::Here,
     oids::{INFORMATION_SCHEMA_NAME, id_of, object_of, oid_of_relation},
     parsed::{parse, qualified},
-    privileges,
+    privileges::{self, Authorship},
     statement::RowCheck,
     tree::{self, Gate},
     walk::{clauses_mut, visit, visit_mut},
@@ -60,17 +62,17 @@ enum Source<'a> {
     Target(&'a Write),
     /// The rows of the relations are handed in.
     Given,
+    /// The relations are read by the statement that has fired a rule. Relation 0 is the table of UPDATE or DELETE.
+    RuleRows,
 }
 
 /// Adds the policies to a statement. The statement then also needs the privileges of their conditions. 42P17 for a policy that reads itself.
-///
-/// `rules` are the [relations of the rules](privileges::Authorship::rule_relations) that have made the statement.
 pub(crate) fn apply(
     query: &mut Query,
     here: &Here<'_>,
     names: &Names,
     authority: &dyn Authority,
-    rules: &[u32],
+    authorship: &Authorship,
 ) -> Result<()> {
     let mut applies = false;
     for perm in &query.perms {
@@ -80,7 +82,9 @@ pub(crate) fn apply(
         return Ok(());
     }
     let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
-    let mut rewrite = Rewrite { here, names, authority, perms, funcs, expanding: Vec::new(), rules: rules.iter() };
+    let rule_conditions = if let Authorship::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
+    let rules = authorship.rule_relations().iter();
+    let mut rewrite = Rewrite { here, names, authority, perms, funcs, expanding: Vec::new(), rules, rule_conditions };
     let through = rewrite.rules.next().copied();
     rewrite.statement(query, through)?;
     (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
@@ -100,6 +104,8 @@ struct Rewrite<'a> {
     expanding: Vec<u32>,
     /// The relations of the rules whose actions are still to be met.
     rules: std::slice::Iter<'a, u32>,
+    /// The `conditions` of [`Authorship::Rules`]. Empty inside of a view, whose locations belong to another text.
+    rule_conditions: &'a [(u32, Range<usize>)],
 }
 
 impl Rewrite<'_> {
@@ -118,22 +124,32 @@ impl Rewrite<'_> {
         query.exprs_mut().into_iter().try_for_each(|expr| self.subqueries(expr, through))?;
         query.ctes.iter_mut().try_for_each(|cte| self.statement(&mut cte.query, through))?;
         for at in 0..query.relations.len() {
-            let source = if at > 0 && matches!(source, Source::Target(_)) { Source::Read } else { source };
+            let source =
+                if at > 0 && matches!(source, Source::Target(_) | Source::RuleRows) { Source::Read } else { source };
             let locked = query.row_marks.iter().any(|mark| mark.relation == at);
             let fires_rule = crate::compat::rule_rows::is_rule_rows(&query.relations[at]);
             let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
             let conditions = match (subquery, source) {
                 (Some(view), _) if *oid != 0 => {
-                    self.query(view, self.reader_in(*oid), Source::Read).map(|()| Vec::new())?
+                    let outside = std::mem::take(&mut self.rule_conditions);
+                    self.query(view, self.reader_in(*oid), Source::Read)?;
+                    self.rule_conditions = outside;
+                    Vec::new()
                 }
                 (Some(inner), _) if fires_rule => {
                     let through = self.rules.next().copied();
-                    self.query(inner, through, Source::Read).map(|()| Vec::new())?
+                    self.query(inner, through, Source::RuleRows).map(|()| Vec::new())?
                 }
                 (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
                 _ if id_of(*oid).is_none() || cte.is_some() => continue,
                 (None, Source::Given) => continue,
                 (None, Source::Target(write)) => self.of_target(write, through)?,
+                (None, Source::RuleRows) => {
+                    let mut own =
+                        self.perms.iter().filter(|perm| perm.relid == *oid && privileges::through(perm) == through);
+                    let is_updated = own.any(|perm| perm.required & UPDATE.1 != 0);
+                    self.of_read(*oid, through, locked || is_updated)?
+                }
                 (None, Source::Read) => self.of_read(*oid, through, locked)?,
             };
             if !conditions.is_empty() {
@@ -146,7 +162,10 @@ impl Rewrite<'_> {
     fn subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
         let mut result = Ok(());
         expr.each_mut(0, &mut |expr, depth| {
+            let location = expr.location.filter(|_| self.expanding.is_empty()).unwrap_or(0);
             if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
+                let rule = self.rule_conditions.iter().find(|(_, text)| text.contains(&location));
+                let through = rule.map(|(relation, _)| *relation).or(through);
                 result = self.query(&mut link.query, through, Source::Read);
             }
             depth > 0

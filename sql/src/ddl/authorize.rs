@@ -190,3 +190,19 @@ pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
     named.try_for_each(|part| catalog.check_schema_usage(&part))
 }
+
+/// The table's owner needs EXECUTE on the functions of an index's bound expression, and on those of its operators. 42501.
+pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -> SqlResult<()> {
+    let owner = catalog.protection(&Securable::table(table)).owner;
+    let named = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));
+    let operators = named.iter().filter(|object| object.kind == ObjectKind::Operator);
+    let indirect = operators.flat_map(|operator| &operator.objects).filter_map(|id| catalog.object(*id));
+    for object in named.iter().copied().chain(indirect).filter(|object| object.kind == ObjectKind::Function) {
+        if let Some(function) = Securable::object(object)
+            && catalog.held(owner, &function).privileges & acl::EXECUTE == 0
+        {
+            return Err(function.refusal());
+        }
+    }
+    Ok(())
+}

@@ -234,8 +234,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     }
     let objects: Vec<&Object> =
         changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
-    let groups = names::groups(objects.iter().map(|object| object.id), catalog)?;
-    if groups.iter().map(|group| group.ids.len()).sum::<usize>() == objects.len() {
+    if objects.is_empty() || names::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
         return Ok(());
     }
     objects.into_iter().try_for_each(|object| {

@@ -205,6 +205,7 @@ pub async fn create(
     let keys = bound.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
     for text in keys.chain(&mut bound.predicate) {
         *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
+        super::authorize::index_expression(&pending.catalog, table, text)?;
     }
     let create = &bound;
     let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };

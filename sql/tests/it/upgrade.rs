@@ -68,12 +68,14 @@ async fn old_definitions_are_bound_beside_one_that_cannot_be() {
         ("ALTER TABLE app.t RENAME n TO m", ""),
         ("INSERT INTO app.t VALUES (1) RETURNING s", "old"),
         ("SELECT label, app.first() FROM app.labels", "old old"),
-        ("SELECT viewname::text FROM pg_views WHERE viewname = 'labels'", "labels"),
     ] {
         assert_eq!(rows(&mut session, statement).await.expect(statement).concat().join(" "), expected);
     }
     let error = rows(&mut session, "INSERT INTO app.t VALUES (2, 'new')").await.expect_err("the check holds");
     assert_eq!(error.sqlstate, SqlState::CHECK_VIOLATION);
+    let listing = "SELECT count(*) FROM pg_rewrite";
+    rows(&mut session, listing).await.expect_err("a dump must not omit the broken view");
     rows(&mut session, "DROP VIEW app.broken").await.expect("the broken view can be dropped");
+    rows(&mut session, listing).await.expect(listing);
     assert!(!load(&local).await.has_unbound());
 }

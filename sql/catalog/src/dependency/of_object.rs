@@ -26,13 +26,15 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
             _ => made.push(object),
         }
     }
-    let groups = names::groups(made.iter().map(|object| object.id), catalog).unwrap_or_default();
-    let mut members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names))).peekable();
-    for object in made {
-        match members.next_if(|(id, _)| *id == object.id) {
-            Some((_, names)) => add_made(rows, catalog, object, names),
-            None => add_broken(rows, catalog, object),
+    match names::groups(made.iter().map(|object| object.id), catalog) {
+        Ok(groups) => {
+            let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
+            members.zip(made).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
         }
+        Err(_) => made.into_iter().for_each(|object| match names::about(object.id, catalog) {
+            Ok(names) => add_made(rows, catalog, object, &names),
+            Err(_) => add_broken(rows, catalog, object),
+        }),
     }
 }
 

@@ -33,4 +33,5 @@ pub use expression::{
 pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
 pub use rewrite::RenameMode;
+pub(crate) use rewrite::full_name;
 pub(crate) use rules::BoundRules;

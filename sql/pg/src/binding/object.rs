@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     Address, Facts, Names, Object, ObjectKind, aliases,
+    compat::view_writes::with_writable_views,
     here::Here,
     oids::{self, INLINE_CODE, PG_CATALOG, object_of, table_of},
     parsed::{parse, qualified, quoted},
@@ -268,9 +269,16 @@ impl Binder<'_> {
     }
 
     fn references(&self) -> Result<References> {
+        let (catalog, copy) = self.with_copy(&Here::naming(self.facts, self.old))?;
+        match self.references_in(&catalog, copy) {
+            Err(_) if copy != 0 => self.references_in(&with_writable_views(&catalog)?, copy),
+            result => result,
+        }
+    }
+
+    fn references_in(&self, catalog: &Catalog, copy: u32) -> Result<References> {
         let here = Here::naming(self.facts, self.old);
-        let (catalog, copy) = self.with_copy(&here)?;
-        let mut collector = Collector::new(&here, &catalog);
+        let mut collector = Collector::new(&here, catalog);
         let (expressions, from) = self.expressions(&here).unwrap_or_default();
         collector.expressions(expressions, &from)?;
         match &self.tree {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A name with its schema. Members of `pg_catalog` need none.
-pub(super) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option<String> {
+pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option<String> {
     match namespace {
         PG_CATALOG => None,
         PUBLIC => Some(qualified("public", name)),

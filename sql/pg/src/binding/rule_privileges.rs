@@ -97,7 +97,11 @@ impl BoundRules<'_> {
         }
         query.perms = perms;
         rule_relations.retain(|relation| *relation != 0);
-        Ok(Authorship::Rules { rule_relations, offset: self.offset })
+        let written = self.rules_of(&product.stmt).first().map(|rule| rule.relation);
+        let ends = self.relations.keys().copied().skip(1).chain([usize::MAX]);
+        let texts = self.relations.iter().zip(ends).map(|((start, relation), end)| (*relation, *start..end));
+        let conditions = texts.filter(|(relation, _)| Some(*relation) == written).collect();
+        Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
     }
 
     /// The relation of the rule whose text has this statement; 0 for the user's statement.

@@ -6,6 +6,7 @@
 pub(crate) mod c_collation;
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
+pub(crate) mod column_privileges;
 mod conflict_defaults;
 pub(crate) mod domain_checks;
 pub(crate) mod dynamic_prepared;
@@ -33,5 +34,6 @@ mod text_casts;
 pub(crate) mod text_search;
 pub(crate) mod utility_parameters;
 pub(crate) mod view_columns;
+pub(crate) mod view_writes;
 pub(crate) mod volatile_keys;
 pub(crate) mod wait_policy;

@@ -156,6 +156,19 @@ fn column_definitions() {
 }
 
 #[test]
+fn column_privileges() {
+    let text = "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = excluded.b";
+    let query = with(&["CREATE TABLE t (a int PRIMARY KEY, b int)"], |here| analyze(text, here)).unwrap();
+    assert!(query.perms[0].inserted.contains(&2) && !query.perms[0].selected.contains(&2));
+}
+
+#[test]
+fn view_writes() {
+    let definitions = [TABLE, "CREATE VIEW v AS SELECT 1", "CREATE RULE r AS ON DELETE TO t DO DELETE FROM v"];
+    assert_eq!(answer(&definitions, "SELECT 1"), "55000");
+}
+
+#[test]
 fn conflict_defaults() {
     let definitions = ["CREATE TABLE t (a int PRIMARY KEY, b int DEFAULT 7)", "CREATE VIEW v AS TABLE t"];
     let text = "INSERT INTO v VALUES (1) ON CONFLICT (a) DO UPDATE SET b = DEFAULT";

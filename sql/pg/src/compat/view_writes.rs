@@ -1,0 +1,16 @@
+//! rupg wants a view to be writable when a rule or a BEGIN ATOMIC body that writes it is defined. PostgreSQL asks when the write runs.
+//!
+//! So the view may rely on rules, and its triggers may come later, as they do in a dump.
+
+use rupg_catalog::{Catalog, NewTrigger, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_UPDATE};
+use rupg_common::Result;
+
+/// A copy of the catalog in which every view has an INSTEAD OF trigger. It is only for analysis.
+pub(crate) fn with_writable_views(catalog: &Catalog) -> Result<Catalog> {
+    let mut copy = catalog.clone();
+    let kind = TRIGGER_INSTEAD | TRIGGER_ROW | TRIGGER_INSERT | TRIGGER_UPDATE | TRIGGER_DELETE;
+    for view in catalog.relations().filter(|relation| relation.view.is_some()) {
+        copy.create_trigger(NewTrigger { relation: view.oid, kind, ..NewTrigger::default() }, true, &[])?;
+    }
+    Ok(copy)
+}

@@ -1,0 +1,37 @@
+-- The privileges on columns and functions that INSERT and CREATE INDEX need.
+\set VERBOSITY sqlstate
+\pset format unaligned
+\pset footer off
+CREATE TABLE t (a int PRIMARY KEY, b int CHECK (b > 0), c int DEFAULT 5, d text, e int GENERATED ALWAYS AS (a + 1) STORED);
+CREATE VIEW v AS SELECT b, a, c FROM t;
+CREATE FUNCTION closed(int) RETURNS int IMMUTABLE RETURN $1;
+CREATE OPERATOR ### (RIGHTARG = int, FUNCTION = closed);
+REVOKE ALL ON FUNCTION closed FROM PUBLIC;
+GRANT INSERT (a, b), UPDATE (b), SELECT (a) ON t, v TO pg_monitor;
+GRANT CREATE ON SCHEMA public TO pg_monitor;
+SET ROLE pg_monitor;
+-- Without a column list, only the columns that get a value count.
+INSERT INTO t VALUES (1, 1);
+INSERT INTO t VALUES (2), (3);
+WITH w AS (INSERT INTO t SELECT * FROM (SELECT 4, 4) s) SELECT 1;
+MERGE INTO t USING (SELECT 5 AS x) s ON false WHEN NOT MATCHED THEN INSERT VALUES (x, x);
+DO 'DECLARE x int := 6; BEGIN INSERT INTO t VALUES (x, x); END';
+INSERT INTO t VALUES (7, 1, 5);
+INSERT INTO t VALUES (7, 1, DEFAULT);
+INSERT INTO t (a, d) VALUES (7, NULL);
+WITH w AS (INSERT INTO t SELECT 7, 7, 7) INSERT INTO t VALUES (8);
+-- EXCLUDED needs SELECT.
+INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = excluded.a + 1;
+INSERT INTO v (a) VALUES (2) ON CONFLICT (a) DO UPDATE SET b = excluded.a;
+INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = (SELECT excluded.c);
+INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = 1 WHERE excluded IS NULL;
+INSERT INTO v (a) VALUES (1) ON CONFLICT (a) DO UPDATE SET b = excluded.b;
+-- The table's owner needs EXECUTE.
+CREATE TABLE mine AS SELECT 1 AS n;
+CREATE UNIQUE INDEX ON mine (closed(n));
+CREATE INDEX ON mine (n) WHERE ### n > 0;
+RESET ROLE;
+CREATE INDEX ON mine (closed(n));
+GRANT EXECUTE ON FUNCTION closed TO pg_monitor;
+CREATE UNIQUE INDEX ON mine (closed(n));
+TABLE t ORDER BY a;
