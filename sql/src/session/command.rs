@@ -84,6 +84,10 @@ impl Session {
     /// Runs a command. `single`: outside of a transaction and alone in its message. What is rare or long has a box of its own, so that BEGIN and
     /// COMMIT need not make room for it.
     pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<Running> {
+        if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
+            // An error later in the implicit transaction undoes the setting.
+            self.open(false)?;
+        }
         match &**statement {
             Statement::StartTransaction { modes, .. } => self.begin(modes),
             Statement::Commit { chain, .. } => self.end_block(true, *chain).await,
@@ -200,6 +204,10 @@ impl Session {
 
     fn reset_all(&mut self) {
         self.schema_changes += 1;
+        self.before_setting();
+        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
+            changed.committed.reset_all(&self.settings);
+        }
         let changes = self.settings.reset_all();
         self.changes.extend(changes);
     }
@@ -214,8 +222,7 @@ impl Session {
                 self.set_one("TimeZone", std::slice::from_ref(value), (*local, single))?
             }
             Set::SetNames { charset_name, .. } => {
-                let change = self.settings.set("client_encoding", &charset_name.value)?;
-                self.changes.extend(change);
+                self.assign("client_encoding", Some(charset_name.value.as_str()), false)?;
             }
             Set::SetTransaction { modes, session: false, snapshot: None } => {
                 if self.transaction.status() == TransactionStatus::Idle {
@@ -237,8 +244,7 @@ impl Session {
                             ("default_transaction_isolation", Isolation::named(level_name(level))?.name())
                         }
                     };
-                    let change = self.settings.set(name, value)?;
-                    self.changes.extend(change);
+                    self.assign(name, Some(value), false)?;
                 }
             }
             _ => return Err(SqlError::unsupported("this form of SET")),

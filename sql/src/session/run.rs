@@ -281,10 +281,10 @@ impl Session {
             }
         }
         // Nothing was read yet, so a snapshot that cannot read the tables is replaced.
-        if let Some(ts) = early_snapshot
-            && portal.plan.tables.iter().any(|(id, _)| self.snapshot().is_replaced_since(*id, ts))
-        {
-            self.open(false)?.unread = true;
+        if let Some(ts) = early_snapshot {
+            let catalog = self.snapshot();
+            let is_newer = |id: u32| catalog.is_replaced_since(id, ts) || catalog.is_created_since(id, ts);
+            self.open(false)?.unread |= portal.plan.tables.iter().any(|(id, _)| is_newer(*id));
         }
         Ok(())
     }

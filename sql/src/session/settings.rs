@@ -215,6 +215,18 @@ struct Held {
 pub struct Values(Arc<Held>);
 
 impl Values {
+    /// RESET ALL: the values with which the session of `settings` began. The user and the role stay.
+    pub fn reset_all(&mut self, settings: &Settings) {
+        let old = std::mem::replace(&mut self.0, Arc::clone(&settings.start));
+        let new = Arc::make_mut(&mut self.0);
+        new.identity = old.identity;
+        for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
+            if let Ok(Place::Row(at)) = place(name) {
+                new.rows[at].clone_from(&old.rows[at]);
+            }
+        }
+    }
+
     /// Takes one value over from `settings`.
     pub fn take_over(&mut self, name: &str, settings: &Settings) {
         if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {

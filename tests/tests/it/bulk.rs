@@ -189,7 +189,7 @@ async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &s
     sink.send(Bytes::from(String::from_iter((1..=12_000).map(|id| format!("{id}\n"))))).await.unwrap();
     let progress = "SELECT relid::regclass, command, tuples_processed, bytes_processed FROM pg_stat_progress_copy";
     shows(other, progress, "t|COPY FROM|12000|60894").await;
-    rows(other, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM witness").await;
+    rows(other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM witness").await;
     rows(other, meanwhile).await;
     let copied = sink.finish().await.map_err(|error| error.code().expect("an SQL error").code().to_owned());
     let is_swapped = other.batch_execute("SELECT * FROM t WHERE id = 1").await.is_err();

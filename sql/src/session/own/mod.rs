@@ -109,6 +109,9 @@ impl OwnStatement for AlterDomain {
 impl OwnStatement for SetRole {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
+            if !single {
+                session.open(false)?;
+            }
             if !self.local || session.admits_local(single)? {
                 session.assign(&self.setting, self.role.as_deref(), self.local)?;
             }
