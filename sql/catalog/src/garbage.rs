@@ -75,11 +75,19 @@ fn put_note(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
     Ok(txn.put(garbage.note(), owner.to_be_bytes().to_vec())?)
 }
 
+fn left_by(changes: &Changes) -> impl Iterator<Item = Garbage> {
+    let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
+    storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
+}
+
+/// The keys that [`put`] writes. Its caller locks them first, because [`note`] or [`forget`] may have written them since its snapshot.
+pub fn note_keys(changes: &Changes) -> impl Iterator<Item = Bytes> {
+    left_by(changes).map(Garbage::note)
+}
+
 /// Notes in `txn` what `changes` leave behind.
 pub fn put(txn: &Txn, owner: u64, changes: &Changes) -> SqlResult<()> {
-    let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
-    let indexes = changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index));
-    storage.chain(indexes).try_for_each(|garbage| put_note(txn, owner, garbage))
+    left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
 /// Notes that something is about to be filled outside of a transaction: should nobody publish it, it is garbage. Who

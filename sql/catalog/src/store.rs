@@ -232,8 +232,10 @@ pub async fn write(
 ) -> SqlResult<Version> {
     let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
-    let others =
-        Vec::from_iter(written(&changes).into_iter().map(|row| row.key).chain([journal::slot(known.version + 1)]));
+    let mut others = Vec::from_iter(written(&changes).into_iter().map(|row| row.key));
+    others.push(journal::slot(known.version + 1));
+    others.extend(garbage::note_keys(&changes));
+    others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
     let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
     let newest = version_of(stored.next().flatten())?;
     for (table, record) in tables.into_iter().zip(stored) {

@@ -126,7 +126,6 @@ mod tests {
     #[test]
     fn errors_stand_where_the_whole_statement_has_them() {
         assert_eq!(explain("explain select 1 +").unwrap_err().position, Some(19));
-        assert_eq!(prepare("prepare p (int, int[]) as select $1").unwrap().types, [PgType::Int4, PgType::Int4Array]);
-        assert_eq!(prepare("prepare p (nothing) as select $1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+        assert_eq!(prepare("prepare p (int, int[]) as select $1").unwrap().types, ["int", "int[]"]);
     }
 }

@@ -44,5 +44,5 @@ fn type_default(insert: &InsertStmt, column: &str, env: &dyn Env) -> Option<Stri
         return None;
     }
     let default = catalog.type_by_oid(view.columns[at].ty).and_then(|known| known.domain.as_ref()?.default.clone());
-    Some(default.unwrap_or_else(|| "NULL".to_owned()))
+    default.map_or_else(|| Some("NULL".to_owned()), |stored| env.deparse(&stored, view.oid).ok())
 }
