@@ -41,3 +41,14 @@ execute p ('é');
 select count(*) from doc where to_tsvector('simple', body) @@ 'école';
 \set VERBOSITY terse
 select lower(missing collate "C") from t;
+-- A generated column takes its collation from the table, not from the written value.
+create table derived (id int primary key, c text collate "C", d text, g text generated always as (lower(c) || lower(d)) stored);
+insert into derived values (1, 'É', 'É' collate "C") returning g;
+update derived set c = 'Ä', d = c returning g;
+insert into derived values (1) on conflict (id) do update set c = 'Ö', d = derived.c returning g;
+merge into derived using (values (1), (2)) s (n) on id = n when matched then update set c = 'Ü' when not matched then insert values (n, 'Å', 'Å');
+with added as (insert into derived values (3, 'È', 'È')) select g from derived order by id;
+select g from derived where id = 3;
+-- The parser's tokens keep their characters.
+select * from ts_parse('default', 'É—b «Über-Maß» <a t="…">');
+select ts_parse(3722, 'a’b'), (select count(*) from ts_parse('default', null));

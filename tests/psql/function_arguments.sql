@@ -46,7 +46,9 @@ end $$;
 do $$ begin execute 'execute above'; end $$;
 do $$ begin execute 'execute missing'; end $$;
 do $$ declare n int := 1; begin
-  raise notice '% % %', (1, null::int) in ((1, null::int), (2, 2)), 2.0 ^ 10, lower('É');
+  raise notice '% % %', (1, null::int) in ((1, null::int), (2, 2)), 2.0 ^ (n + 9), lower('É');
   raise notice '% % %', power(2.0, 10), to_tsvector('simple', 'É'), jsonb_path_exists('"é"', '$ ? (@ like_regex "\\w")');
   if row(n, 'a') not in ((2, 'a'), (1, 'b')) then raise notice '% % %', 2 ^ n, round(1.25, n), extract(day from interval '2 days'); end if;
 end $$;
+do $$ declare n int := 1; begin create table letters as select N'x' as x, n; end $$;
+table letters;

@@ -72,7 +72,9 @@ pub(crate) fn probe(statement: &str) -> Option<String> {
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
     let tail = count.saturating_sub(2 + usize::from(tokens.is(count - 2, &["no"])));
     let end = if tokens.is(tail, &["with"]) && tokens.is(count - 1, &["data"]) { tail } else { count };
-    let line = |start: usize, end: usize| Vec::from_iter((start..end).map(|at| tokens.word(at))).join(" ");
+    // The two tokens of `N'text'` must stay together.
+    let gap = |at: usize| if tokens.span(at..at + 1).end == tokens.span(at + 1..at + 2).start { "" } else { " " };
+    let line = |start: usize, end: usize| String::from_iter((start..end).flat_map(|at| [tokens.word(at), gap(at)]));
     // A WITH query that writes must stay at the top level.
     let main =
         select.withClause.map(|_| tokens.until(start, &["select", "table", "values"])).filter(|main| *main < end);
