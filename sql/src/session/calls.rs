@@ -226,10 +226,26 @@ impl Session {
             let analysed = within.catalog.as_ref().and_then(|catalog| catalog.by_id(*id));
             analysed.is_some_and(|table| plan.catalog.by_id(*id).is_none_or(|now| now.version != table.version))
         };
-        if unlocked.iter().any(has_changed) {
+        if unlocked.iter().any(has_changed) || self.misses_partition(&plan, within) {
             return Err(SqlError::serialization("A table was changed while a function ran."));
         }
         self.run_called(plan, Called::Statement(parameters), within.clone()).await
+    }
+
+    /// Whether a function's statement scans a table to which another session has attached a partition since the statement's analysis.
+    fn misses_partition(&self, plan: &RowPlan, within: &Within) -> bool {
+        let Some(analysed) = within.catalog.as_ref().filter(|old| old.version != plan.catalog.version) else {
+            return false;
+        };
+        let scanned = plan.parts.iter().flat_map(|part| &part.scans).filter_map(|scan| pg::oids::id_of(scan.table));
+        scanned.flat_map(|id| analysed.with_partitions(id)).any(|old| {
+            let mut children = plan.catalog.by_id(old.id).into_iter().flat_map(|now| &now.family.children);
+            children.any(|id| {
+                !old.family.children.contains(id)
+                    && !self.is_own(*id)
+                    && !self.transaction.fence.held(*id).iter().any(Mode::is_strong)
+            })
+        })
     }
 
     pub(super) async fn run_called(
