@@ -240,8 +240,11 @@ impl Session {
         let scanned = plan.parts.iter().flat_map(|part| &part.scans).filter_map(|scan| pg::oids::id_of(scan.table));
         scanned.flat_map(|id| analysed.with_partitions(id)).any(|old| {
             let mut children = plan.catalog.by_id(old.id).into_iter().flat_map(|now| &now.family.children);
+            // A procedure looks its names up again after each COMMIT.
+            let renewed = self.transaction.procedure_catalog.as_ref().and_then(|catalog| catalog.by_id(old.id));
             children.any(|id| {
                 !old.family.children.contains(id)
+                    && renewed.is_none_or(|table| !table.family.children.contains(id))
                     && !self.is_own(*id)
                     && !self.transaction.fence.held(*id).iter().any(Mode::is_strong)
             })
