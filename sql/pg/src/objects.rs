@@ -536,8 +536,10 @@ impl Names {
         }
         let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &here, &mut checked, OWNER).result;
-        // A call of the function casts a sorted column in an outer query.
-        result.err().filter(|error| !is_sorted_cast(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;
+        // A call casts a sorted column in an outer query. The arbiter of ON CONFLICT need not exist before a call.
+        let waits_for_call =
+            |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
+        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;
         drop(here);
         *self = made;
         Ok(notices)

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Entered, Table, acl,
+    CatalogSnapshot, Entered,
+    access::Class,
+    acl,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
-    store,
+    names, store,
     table_locks::Mode,
 };
 use pg::ddl::Lock;
@@ -17,6 +19,47 @@ use crate::{
     dml::locking,
     table_locks::{Ask, Wanted, not_available},
 };
+
+/// The ids and names of what LOCK TABLE locks for a name: a table with its descendants, or a view with all that it reads (manual, LOCK).
+/// 42501 without a privilege that allows `mode`.
+fn lock_targets(
+    catalog: &CatalogSnapshot,
+    name: &RelationName,
+    only: bool,
+    mode: Mode,
+) -> SqlResult<Vec<(u32, String)>> {
+    let any = match mode {
+        Mode::AccessShare => acl::SELECT,
+        Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+        _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+    };
+    let family = |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
+    let found = match catalog.relation(name) {
+        Ok(table) => {
+            catalog.check_columns(table, &[], any)?;
+            return Ok(family(table.id).filter(|(id, _)| !only || *id == table.id).collect());
+        }
+        Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
+    };
+    let view_of = |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|own| own.kind == pg::ObjectKind::View);
+    let Some(view) = view_of(found.oid) else {
+        return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name)));
+    };
+    catalog.check(&found, any)?;
+    let mut targets = vec![(view.id, view.name.clone())];
+    for (oid, through) in names::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
+        let Some(relation) = catalog.securable(oid) else { continue };
+        match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
+            (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
+            (_, Some(table)) if relation.class == Class::Table => targets.extend(family(table.id)),
+            _ => continue,
+        }
+        if catalog.held(catalog.reader(through), &relation).privileges & any == 0 {
+            return Err(relation.refusal());
+        }
+    }
+    Ok(targets)
+}
 
 impl Session {
     /// How a statement asks for table locks.
@@ -36,44 +79,24 @@ impl Session {
         let mode = Mode::ALL[lock.mode];
         let ask = Ask { wait: !lock.nowait, ..self.ask(sql) };
         for target in &lock.tables {
-            let table = self.lock_table(&target.name, mode, &ask).await?;
-            let catalog = self.snapshot();
-            for heir in catalog.visible_descendants(table.id).into_iter().skip(1) {
-                if !target.only && !self.is_own(heir.id) {
-                    self.lock_id((heir.id, &heir.name), mode, &ask).await?;
+            let held = self.catalog.held();
+            guarded(self, held).await?;
+            let mut locked = Vec::new();
+            // Another session may drop or replace a relation during a wait.
+            loop {
+                let wanted = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
+                if wanted == locked {
+                    break;
                 }
+                for (id, name) in &wanted {
+                    if !self.is_own(*id) {
+                        self.lock_id((*id, name), mode, &ask).await?;
+                    }
+                }
+                locked = wanted;
             }
         }
         Ok(Running::done("LOCK TABLE"))
-    }
-
-    /// Locks the table that has a name when it is locked.
-    async fn lock_table(&mut self, name: &RelationName, mode: Mode, ask: &Ask) -> SqlResult<Table> {
-        loop {
-            let held = self.catalog.held();
-            guarded(self, held).await?;
-            let table = self.snapshot().relation(name).cloned().map_err(|error| {
-                match self.snapshot().securable_relation(&name.pair()) {
-                    Ok(found) => {
-                        SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name))
-                    }
-                    Err(_) => error,
-                }
-            })?;
-            let any = match mode {
-                Mode::AccessShare => acl::SELECT,
-                Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
-                _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
-            };
-            self.snapshot().check_columns(&table, &[], any)?;
-            if !self.is_own(table.id) {
-                self.lock_id((table.id, &table.name), mode, ask).await?;
-            }
-            // Another session may have dropped or replaced it meanwhile.
-            if self.snapshot().table(&table.schema, &table.name).is_some_and(|now| now.id == table.id) {
-                return Ok(table);
-            }
-        }
     }
 
     /// Locks what a change of the schema changes; names are looked up anew behind each wait.

@@ -18,7 +18,7 @@ use crate::{
 
 impl CatalogSnapshot {
     /// The role whose privileges count: the owner of the view through which a relation is read, or else the user.
-    fn reader(&self, through: Option<u32>) -> u32 {
+    pub fn reader(&self, through: Option<u32>) -> u32 {
         let Some(view) = through else { return self.user() };
         let view = self.securable(view).or_else(|| self.materialized_view_of(view));
         view.map_or(PUBLIC, |view| self.protection(&view).owner)

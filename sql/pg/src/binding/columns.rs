@@ -118,7 +118,9 @@ impl<'a> Rewriter<'a> {
         let name = if is_renamed { name } else { source.word(last).to_owned() };
         let has_aliases = self.mode == RenameMode::Aliases;
         let qualifier = match last - first {
-            _ if (self.is_of_table && !is_star) || relation.is_empty() => None,
+            _ if self.is_of_table && !is_star => None,
+            // A merged column of USING has no relation, and the source row in a clause of MERGE has no name.
+            _ if relation.is_empty() => (last > first).then(|| source.slice(first, last - 2).to_owned()),
             0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
             0 => ((is_renamed && has_aliases) || self.is_contested(&name, column.origin.0)).then(|| quoted(&relation)),
             2 if source.word(first) != old.qualifier || relation == old.qualifier => {

@@ -55,6 +55,13 @@ fn without_table_commands(text: &str) -> Result<String> {
 }
 
 impl Names {
+    /// The oids of a view and of the relations that it reads at any depth, each with the view whose owner reads it; `None` for the user.
+    pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
+        let (statement, facts) = (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, Facts::default());
+        let query = rupg_analyze::analyze(&statement, &Here::naming(&facts, self), &Params::default())?;
+        Ok(query.perms.iter().map(|perm| (perm.relid, crate::privileges::through(perm))).collect())
+    }
+
     /// Binds the statements of object `id`. These names and each statement's facts resolve it, and `new` has the object and the names to write.
     ///
     /// The object's own name is written into its statements, and those that have renamed it are left out.

@@ -167,6 +167,9 @@ impl Comparison {
         if outcomes.contains(&WAIT) && errors.iter().all(Option::is_some) {
             return Some("whether a statement fails before or after its wait");
         }
+        if outcomes[0] == WAIT && self.names_sibling_of_detached(step) {
+            return Some("the parent's lock, which PostgreSQL takes only if it has not cached a partition's bound");
+        }
         let is_definition = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_)));
         let fails_next = match outcomes {
             [SUCCESS, state] => self.postgres.error(step + 1) == Some(state),
@@ -174,6 +177,20 @@ impl Comparison {
             _ => false,
         };
         (is_definition && fails_next).then_some("whether PREPARE or EXECUTE rejects a statement")
+    }
+
+    /// Whether a step names a partition while another session's open block has detached a different one.
+    fn names_sibling_of_detached(&self, step: usize) -> bool {
+        let steps = &self.flaredb.steps;
+        let own = steps[step].tree.facts();
+        let is_open = |at: &usize| {
+            let session = steps[*at].session;
+            let has_ended = steps[*at..step].iter().any(|later| later.session == session && later.ends_block());
+            session != steps[step].session && block_of(steps, *at).is_some() && !has_ended
+        };
+        let mut others = (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts());
+        own.contains(&&Fact::NamesPartition)
+            && others.any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
     /// The BEGIN of a serializable block that fails on one server only, after another session has ended a transaction.

@@ -39,6 +39,12 @@ pub enum Fact {
     Rewrites,
     /// Assigns to a column that may be a key.
     SetsKey,
+    /// The WHERE clause of COPY.
+    CopyFilter,
+    /// Names a partition directly.
+    NamesPartition,
+    /// DETACH PARTITION of the partition with this name.
+    Detaches(String),
     /// LOCK TABLE.
     LocksTable,
     /// The body of a function or DO block that runs statements.

@@ -26,6 +26,7 @@ const RULES: &[(&str, Rule)] = &[
     ("function_table_locks", function_table_locks),
     ("trigger_moves_partition_row", trigger_moves_partition_row),
     ("snapshot_before_rewrite", snapshot_before_rewrite),
+    ("load_by_insert", load_by_insert),
     ("needless_wait", needless_wait),
     ("checks_around_wait", checks_around_wait),
     ("restart_after_wait", restart_after_wait),
@@ -211,7 +212,10 @@ fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
         let is_own = steps[at].session == steps[position].session && !steps[at].is_definition();
         is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
     };
-    let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&Fact::ChangesResolution));
+    // PostgreSQL's kept plan rejects a field of NEW whose type has changed.
+    let has_stale_type = statement.outcomes().is_some_and(|(theirs, _)| theirs == "42804");
+    let cause = if has_stale_type { Fact::Rewrites } else { Fact::ChangesResolution };
+    let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&cause));
     runs_plpgsql(position) && change.is_some_and(|change| (0..change).any(runs_plpgsql))
 }
 
@@ -271,6 +275,13 @@ fn trigger_moves_partition_row(statement: &Statement, table: TableId) -> bool {
 
 fn snapshot_before_rewrite(statement: &Statement, _: TableId) -> bool {
     statement.loses_snapshot() && statement.concurrent.contains(&&Fact::Rewrites)
+}
+
+/// Only PostgreSQL computes the defaults of a row that COPY skips: one of them fails, or has a side effect.
+fn load_by_insert(statement: &Statement, table: TableId) -> bool {
+    let fails = statement.outcomes().is_some_and(|(theirs, _)| theirs == "23514");
+    let has_effect = statement.outcomes().is_none() && statement.attachments(table).contains(&&Fact::SideEffect);
+    statement.has(Fact::CopyFilter) && statement.writes(table) > 0 && (fails || has_effect)
 }
 
 /// A statement that may change or delete a referenced key locks the referencing tables.

@@ -6,10 +6,11 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// Beginnings of the messages. `docs/sql.md` or `tests/known_failures.txt` names each feature.
+/// Parts of the messages. `docs/sql.md` or `tests/known_failures.txt` names each feature.
 const MISSING_FEATURES: &[&str] = &[
     "MERGE into a table with partitions, or from which others inherit",
     "ALTER COLUMN TYPE behind changes of rows",
+    "in one serializable transaction",
     "changing one row in two parts of a WITH statement",
     "a volatile function that reads the rows that its statement writes",
     "a function that writes, in ",
@@ -18,7 +19,7 @@ const MISSING_FEATURES: &[&str] = &[
 /// The missing feature that an answer names.
 pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {
     let Answer::Refused(state, message) = answer? else { return None };
-    MISSING_FEATURES.iter().copied().find(|feature| state == "0A000" && message.starts_with(*feature))
+    MISSING_FEATURES.iter().copied().find(|feature| state == "0A000" && message.contains(*feature))
 }
 
 /// Puts a failing statement in the place of each one that needs a missing feature.

@@ -46,7 +46,9 @@ impl Session {
     /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether that has worked.
     pub async fn discard(&self) -> bool {
         self.connection.lock().await.prepared.clear();
+        // The temporary schema outlives DISCARD, and so the next temporary table would not change the search path.
         matches!(self.query("DISCARD ALL").await, Answer::Rows(..))
+            && matches!(self.query("SELECT 1 WHERE pg_my_temp_schema() <> 0").await, Answer::Rows(_, rows) if rows.is_empty())
     }
 
     /// Runs a statement by the simple protocol.

@@ -123,6 +123,10 @@ impl Generator {
             1 => self.write(),
         );
         let attach = sql!("ALTER TABLE {} ATTACH PARTITION {} {}", &parent, &name, bound);
-        vec![sql!("ALTER TABLE {} DETACH PARTITION {}", &parent, &name), change, attach]
+        vec![
+            sql!("ALTER TABLE {} DETACH PARTITION {}", &parent, &name).with(Fact::Detaches(name.to_string())),
+            change,
+            attach,
+        ]
     }
 }

@@ -145,7 +145,7 @@ impl Generator {
         let field = |column: &&str| format!("\"{}\"", self.datum(column, self.chance(90)).replace('"', "\"\""));
         let lines =
             Vec::from_iter((0..self.between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
-        let filter = self.maybe(10, || " WHERE id % 2 = 0");
+        let filter = self.maybe(10, || sql!(" WHERE id % 2 = 0").with(Fact::CopyFilter));
         let tree = sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.name(target), columns.join(", "), filter);
         Step {
             session,

@@ -6,7 +6,8 @@ impl Generator {
     /// A relation's name, perhaps with its schema.
     pub(super) fn name(&self, relation: &Relation) -> Tree {
         let schema = self.maybe(self.share(Feature::Namesakes, 8), || "public.");
-        sql!("{}{}", schema, &relation.name).with(Fact::Uses(relation.name.clone()))
+        let name = sql!("{}{}", schema, &relation.name).with(Fact::Uses(relation.name.clone()));
+        if relation.kind == RelationKind::Partition { name.with(Fact::NamesPartition) } else { name }
     }
 
     /// A relation's name, perhaps with ONLY.
