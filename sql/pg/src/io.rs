@@ -67,7 +67,17 @@ pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {
         return Ok(());
     }
-    nested_domains::violation(oid, value, &calls::about(facts, oid))?.map_or(Ok(()), Err)
+    let here = calls::about(facts, oid);
+    let check = || nested_domains::violation(oid, value, &here)?.map_or(Ok(()), Err);
+    check().or_else(|error| match types::names_of(oid) {
+        // The thread knows only types. Loading functions costs time, so it waits until a constraint misses one.
+        Some(names) if error.state() == rupg_common::SqlState::FEATURE_NOT_SUPPORTED => {
+            types::use_names(&names);
+            crate::own::register();
+            check()
+        }
+        _ => Err(error),
+    })
 }
 
 /// The output function; `None` for NULL.

@@ -60,7 +60,8 @@ fn is_in(group: &[&str], state: &str) -> bool {
 /// Whether two answers are equal, or are errors of which either may come first. `None` is a wait.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
-    let both_in = |group: &[&str]| (a == "0A000" || is_in(group, a)) && is_in(group, b);
+    // FlareDB looks for the open cursors of a table (55006) after the DDL has read its rows.
+    let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
 
@@ -169,6 +170,11 @@ impl Comparison {
         }
         if outcomes[0] == WAIT && self.names_sibling_of_detached(step) {
             return Some("the parent's lock, which PostgreSQL takes only if it has not cached a partition's bound");
+        }
+        let has_release = || steps[..step].iter().any(|other| other.tree.facts().contains(&&Fact::ReleasesSavepoint));
+        let has_same_answer = self.postgres.answer(step) == self.flaredb.answer(step);
+        if outcomes[0] == WAIT && self.waiters(at).contains(&step) && has_same_answer && has_release() {
+            return Some("how long PostgreSQL waits for a row lock of a released savepoint");
         }
         let is_definition = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_)));
         let fails_next = match outcomes {

@@ -45,6 +45,8 @@ pub enum Fact {
     NamesPartition,
     /// DETACH PARTITION of the partition with this name.
     Detaches(String),
+    /// RELEASE SAVEPOINT.
+    ReleasesSavepoint,
     /// LOCK TABLE.
     LocksTable,
     /// The body of a function or DO block that runs statements.

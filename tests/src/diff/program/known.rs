@@ -27,6 +27,7 @@ const RULES: &[(&str, Rule)] = &[
     ("trigger_moves_partition_row", trigger_moves_partition_row),
     ("snapshot_before_rewrite", snapshot_before_rewrite),
     ("load_by_insert", load_by_insert),
+    ("pruned_partition_locks", pruned_partition_locks),
     ("needless_wait", needless_wait),
     ("checks_around_wait", checks_around_wait),
     ("restart_after_wait", restart_after_wait),
@@ -175,7 +176,11 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
 }
 
 fn row_written_twice(statement: &Statement, table: TableId) -> bool {
-    statement.has(Fact::OnConflict(table)) && statement.outcomes().is_some_and(|(_, ours)| ours == "21000")
+    let misses_freed_key = |ours: &str| ours == "23505" && statement.has(Fact::SetsKey);
+    statement.has(Fact::OnConflict(table))
+        && statement
+            .outcomes()
+            .is_some_and(|(theirs, ours)| ours == "21000" || theirs != WAIT && misses_freed_key(&ours))
 }
 
 /// Parts do not see each other's rows. So their order shows only through unique keys, foreign keys, functions and triggers.
@@ -292,11 +297,24 @@ fn needless_wait(statement: &Statement, table: TableId) -> bool {
     statement.meets_table_lock() && (deletes || sets_key) && !statement.children(table).is_empty()
 }
 
-/// FlareDB waits for a row where PostgreSQL has already rejected another one.
+/// The statement scans a partitioned table, and another session has locked a partition by its name.
+fn pruned_partition_locks(statement: &Statement, table: TableId) -> bool {
+    let uses_parent =
+        !statement.has(Fact::NamesPartition) && (statement.has(Fact::Reads(table)) || statement.writes(table) > 0);
+    statement.meets_table_lock()
+        && statement.is_partitioned(table)
+        && uses_parent
+        && statement.concurrent.contains(&&Fact::NamesPartition)
+}
+
+/// FlareDB waits for a row where PostgreSQL has already rejected another one, or rejects what a WITH part has returned before its wait.
 fn checks_around_wait(statement: &Statement, table: TableId) -> bool {
     let is_check = |state: &str| ["23", "44", "P0", "42501"].iter().any(|class| state.starts_with(class));
     let waits = |outcome: &str| outcome == WAIT || outcome == "40P01";
-    statement.changes(table) > 0 && statement.outcomes().is_some_and(|(theirs, ours)| is_check(&theirs) && waits(&ours))
+    let Some((theirs, ours)) = statement.outcomes().filter(|_| statement.changes(table) > 0) else { return false };
+    let is_single_with =
+        statement.has(Fact::WritingWith(table)) && block_of(statement.steps, statement.position).is_none();
+    is_check(&theirs) && waits(&ours) || is_single_with && waits(&theirs) && is_check(&ours)
 }
 
 /// A second run shows through its side effects, or through rows that another session has written meanwhile.

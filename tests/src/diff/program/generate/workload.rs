@@ -121,7 +121,7 @@ impl Generator {
             steps.extend(self.operation(session, is_alone));
         }
         session.cursors.truncate(cursors);
-        let end = self.pick(&["ROLLBACK TO", "ROLLBACK TO", "RELEASE"]);
+        let end = self.pick(&[sql!("ROLLBACK TO"), sql!("ROLLBACK TO"), sql!("RELEASE").with(Fact::ReleasesSavepoint)]);
         steps.push(Step::simple(session.name, sql!("{} {}", end, savepoint)));
         steps
     }
