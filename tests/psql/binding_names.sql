@@ -95,3 +95,12 @@ CREATE INDEX ON spelled (n) WHERE n > 1;
 CREATE INDEX ON spelled_part (n) WHERE (N>1);
 ALTER TABLE spelled ATTACH PARTITION spelled_part DEFAULT;
 SELECT count(*) FROM pg_indexes WHERE tablename = 'spelled_part';
+-- A type outside of the search path needs its schema.
+CREATE TYPE app.hidden AS ENUM ('a');
+CREATE DOMAIN app.hidden_number AS int;
+CREATE TABLE unqualified (v hidden);
+CREATE TABLE qualified (v app.hidden, n int);
+-- Only the SQLSTATE is compared from here on: FlareDB gives no position for the type of ADD COLUMN.
+\set VERBOSITY sqlstate
+ALTER TABLE qualified ADD w hidden[];
+ALTER TABLE qualified ALTER n TYPE hidden_number;
