@@ -8,6 +8,7 @@ use super::{
     generate::TABLES_MAX,
     step::{Isolation, Step, block_of},
 };
+use crate::diff::answer::Answer;
 
 type Rule = fn(&Statement, TableId) -> bool;
 
@@ -28,6 +29,7 @@ const RULES: &[(&str, Rule)] = &[
     ("snapshot_before_rewrite", snapshot_before_rewrite),
     ("load_by_insert", load_by_insert),
     ("pruned_partition_locks", pruned_partition_locks),
+    ("pending_trigger_events", pending_trigger_events),
     ("needless_wait", needless_wait),
     ("checks_around_wait", checks_around_wait),
     ("restart_after_wait", restart_after_wait),
@@ -295,6 +297,13 @@ fn needless_wait(statement: &Statement, table: TableId) -> bool {
         [Command::Delete, Command::Merge].into_iter().any(|command| statement.has(Fact::Writes(table, command)));
     let sets_key = statement.changes(table) > 0 && statement.has(Fact::SetsKey);
     statement.meets_table_lock() && (deletes || sets_key) && !statement.children(table).is_empty()
+}
+
+/// Only PostgreSQL refuses DDL for its pending events. The integrity check shows whether FlareDB has lost a needed check.
+fn pending_trigger_events(statement: &Statement, _: TableId) -> bool {
+    let theirs = statement.comparison.postgres.answer(statement.position);
+    statement.outcomes().is_some()
+        && matches!(theirs, Some(Answer::Refused(_, message)) if message.ends_with("pending trigger events"))
 }
 
 /// The statement scans a partitioned table, and another session has locked a partition by its name.

@@ -43,7 +43,7 @@ impl Session {
         Ok(Session { pid: connection.pid, connection: Mutex::new(connection) })
     }
 
-    /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether that has worked.
+    /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether the session is like a new one.
     pub async fn discard(&self) -> bool {
         self.connection.lock().await.prepared.clear();
         // The temporary schema outlives DISCARD, and so the next temporary table would not change the search path.
