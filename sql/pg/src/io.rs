@@ -71,7 +71,7 @@ pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     let check = || nested_domains::violation(oid, value, &here)?.map_or(Ok(()), Err);
     check().or_else(|error| match types::names_of(oid) {
         // The thread knows only types. Loading functions costs time, so it waits until a constraint misses one.
-        Some(names) if error.state() == rupg_common::SqlState::FEATURE_NOT_SUPPORTED => {
+        Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
             types::use_names(&names);
             crate::own::register();
             check()
