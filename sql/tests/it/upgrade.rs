@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kv::local::Local;
+use kv::{Pd, local::Local};
 use sql::{
-    SqlState,
+    Gateway, SqlState,
     catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::Changes, store},
 };
 
@@ -23,8 +23,8 @@ async fn load(local: &Local) -> CatalogSnapshot {
 }
 
 /// Creates the schema, and replaces its records by unbound ones. The view `broken` then names a missing table.
-async fn write_old_catalog(local: &Local) {
-    let mut session = connect(&gateway(local).await);
+async fn write_old_catalog(local: &Local, gateway: &Arc<Gateway>) {
+    let mut session = connect(gateway);
     let table = ["CREATE SCHEMA app", "SET search_path = app", "CREATE TABLE t (n int, s text CHECK (true))"];
     for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {
         rows(&mut session, statement).await.expect(statement);
@@ -46,15 +46,16 @@ async fn write_old_catalog(local: &Local) {
         }));
     }
     let txn = local.client.begin().await.expect("a transaction");
-    store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+    let version = store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
+    local.pd.publish_catalog(version.number, version.entry).await.expect("the gateway has the change");
 }
 
 #[tokio::test]
 async fn old_definitions_are_bound_beside_one_that_cannot_be() {
     let local = local();
-    write_old_catalog(&local).await;
     let gateway = gateway(&local).await;
+    write_old_catalog(&local, &gateway).await;
     gateway.upgrade_definitions().await.expect("the upgrade ends");
     let upgraded = load(&local).await;
     let unbound = upgraded.objects().filter(|object| object.is_bindable() && !object.is_bound);
