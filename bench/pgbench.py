@@ -40,7 +40,7 @@ def initialise(system, scale):
     return time.monotonic() - started
 
 
-def run(system, workload, mode, clients, seconds, scale=1):
+def run(system, workload, mode, clients, seconds, scale=1, flags=()):
     """`workload` is the name of one of pgbench's scripts, or the texts of scripts with their weights. These read `scale` as `:scale`."""
     before = system.cpu_seconds()
     with tempfile.TemporaryDirectory() as folder:
@@ -49,7 +49,7 @@ def run(system, workload, mode, clients, seconds, scale=1):
             path = pathlib.Path(folder, f"{at}.sql")
             path.write_text(text.rstrip(";\n") + ";\n")
             scripts += ["-f", f"{path}@{weight}"]
-        out = _run(system, "-n", *scripts, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
+        out = _run(system, "-n", *scripts, *flags, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
     cpu = system.cpu_seconds() - before
     transactions = _number(r"number of transactions actually processed: (\d+)", out)
     failed = _number(r"number of failed transactions: (\d+)", out, 0)
