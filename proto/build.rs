@@ -5,5 +5,10 @@ fn main() {
         .map(|f| format!("proto/flaredb/v1/{f}.proto"));
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(&files, ["proto"]).expect("the .proto files parse");
-    prost_build::Config::new().bytes(["."]).compile_fds(descriptors).expect("messages are generated");
+    prost_build::Config::new()
+        .bytes(["."])
+        .boxed(".flaredb.v1.Mutation.row_end")
+        .boxed(".flaredb.v1.LockedRow.row_end")
+        .compile_fds(descriptors)
+        .expect("messages are generated");
 }

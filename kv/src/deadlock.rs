@@ -36,6 +36,13 @@ const FORGET: Duration = Duration::from_millis(1_000);
 /// Waits of one report that are looked at: what is beyond is found when some of these have gone.
 pub const MAX_WAITS: usize = 10_000;
 
+/// The pause after a report of so many waits. Long reports are sent less often, so that they take a bounded share of the CPU.
+pub fn report_pause(waits: usize) -> Duration {
+    /// Waits for which the pause grows by [`REPORT_EVERY`].
+    const WAITS_PER_STEP: usize = 100;
+    (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
+}
+
 /// A cycle of waits, and who has to give way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadlock {
@@ -96,6 +103,7 @@ impl Detector {
         for (wait, seen) in self.reports.values().flat_map(|report| &report.waits) {
             graph.entry(wait.waiter).or_default().push((wait, *seen));
         }
+        remove_acyclic(&mut graph);
         let here = &self.reports[&store].waits;
         let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
         // The youngest of a cycle through a soft wait of this store may wait at any store.
@@ -112,6 +120,29 @@ impl Detector {
             .filter(|youngest| has_soft || waiters.contains(*youngest))
             .filter_map(deadlock_here)
             .collect()
+    }
+}
+
+/// Removes the transactions that lead to no cycle, then those that no cycle leads to, each in one pass (Kahn's algorithm).
+/// Otherwise a queue of n waiters would cost n searches of n steps.
+fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
+    for backwards in [true, false] {
+        // For each transaction: how many edges lead to it, and where its own lead.
+        let mut nodes: BTreeMap<Timestamp, (usize, Vec<Timestamp>)> = BTreeMap::new();
+        for (wait, _) in graph.values().flatten() {
+            let (from, to) = if backwards { (wait.holder, wait.waiter) } else { (wait.waiter, wait.holder) };
+            nodes.entry(from).or_default().1.push(to);
+            nodes.entry(to).or_default().0 += 1;
+        }
+        let mut free = Vec::from_iter(nodes.iter().filter(|(_, (edges, _))| *edges == 0).map(|(node, _)| *node));
+        while let Some(node) = free.pop() {
+            graph.remove(&node);
+            for next in nodes.remove(&node).unwrap_or_default().1 {
+                let Some((edges, _)) = nodes.get_mut(&next) else { continue };
+                *edges -= 1;
+                free.extend((*edges == 0).then_some(next));
+            }
+        }
     }
 }
 

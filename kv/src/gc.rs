@@ -334,6 +334,7 @@ mod tests {
             primary: Bytes::from_static(b"a"),
             value: Bytes::new(),
             secondaries: None,
+            row_end: None,
             spilled: None,
         };
         let rollback = |ts| WriteOp::Put(Cf::Lock, codec::versioned(b"a", Timestamp(ts)), lock::rollback_record());

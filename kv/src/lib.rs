@@ -66,6 +66,7 @@ pub mod latch;
 pub mod local;
 pub mod mvcc;
 mod newest;
+mod packed;
 pub mod planted;
 pub mod row_cache;
 pub mod row_locks;
@@ -73,19 +74,22 @@ mod run;
 pub mod service;
 pub mod space;
 pub mod store;
+mod tickets;
 pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockRelease,
-    LockedRow, OnLocked, Page, RegionRoute, RoundTrips, RowLock, Savepoint, Scan, ScanOptions, Twin, Txn,
+    LockedRow, OnLocked, OwnChange, Page, RegionRoute, RoundTrips, RowFate, RowLock, Savepoint, Scan, ScanOptions,
+    SpanOptions, SpanPage, Tickets, Twin, Txn,
 };
 pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
+pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;
 /// Of a monotonic clock; `sql` measures its leases and time-outs with it.
 pub use raftstore::{Instant, MonotonicClock};
-pub use row_cache::RowCacheLimits;
+pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
 pub use run::{Rows, Run};
 pub use service::{CacheLimits, PastReads, Quiesced, Service};
 pub use space::{SpaceError, Spaces};

@@ -98,11 +98,13 @@ impl Counted {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
         let (write, first, is_short) = match body {
             Asked::Get(r) => (false, r.keys.first(), true),
+            Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
             // Long scans, such as those of ANALYZE and of backups, choose their page's size.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
+            Asked::ScanSpans(r) => (false, r.spans.first().map(|span| &span.start_key), r.limit <= kv::SHORT_SCAN_ROWS),
             Asked::Prewrite(r) => (true, r.mutations.first().map(|m| &m.key), r.spill == 0),
             Asked::Commit(r) => (true, r.keys.first(), false),
             _ => return None,
@@ -211,6 +213,7 @@ fn read_bytes(response: &KvResponse) -> u64 {
     let pairs = match &response.body {
         Some(Answered::Get(r)) => &r.pairs,
         Some(Answered::Scan(r)) => &r.pairs,
+        Some(Answered::ScanSpans(r)) => return r.rows.len() as u64,
         Some(Answered::LockRows(r)) => return r.rows.iter().map(|row| row.value.len() as u64).sum(),
         _ => return 0,
     };

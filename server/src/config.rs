@@ -10,8 +10,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use platform::DEFAULT_LISTEN;
-use platform::tls::TlsFiles;
+use platform::{DEFAULT_LISTEN, tls::TlsFiles};
 use serde::Deserialize;
 
 use crate::memory::Budget;

@@ -8,7 +8,9 @@ use axum::{
     Extension, Router,
     extract::{Request, State},
     http::{StatusCode, header},
-    middleware::{self, Next},
+    middleware::{
+        Next, {self},
+    },
     response::{Html, IntoResponse, Response},
     routing::get,
 };
@@ -19,8 +21,8 @@ use hyper_util::{
 use platform::{
     channels::Socket,
     tls::{
-        self,
         certificate::{CertificateRole, Subject},
+        {self},
     },
 };
 use proto::wire::{ClusterStatusResponse, RegionStatus, StoreStatus};
@@ -30,7 +32,9 @@ use tokio::{
 };
 
 use crate::{
-    lobby::{self, Guest, Lobby},
+    lobby::{
+        Guest, Lobby, {self},
+    },
     metrics,
     process::Server,
 };

@@ -8,9 +8,9 @@
 //!  │ one session│         │ gRPC, both  │               │            │
 //!  │ a task     │         │ directions  │               │            │
 //!  └─────┬──────┘         └──────┬──────┘               └──────┬─────┘
-//!        │ sql::Session          │ node::Node, NodeRpc         │
+//!        │ session::Session          │ node::Node, NodeRpc         │
 //!  ┌─────▼──────┐         ┌──────▼──────────────────────┐      │
-//!  │sql::Gateway├─────────▶ node (raftstore, kv, pd)    ◀──────┘
+//!  │session::Gateway├─────────▶ node (raftstore, kv, pd)    ◀──────┘
 //!  └────────────┘ client  └──────┬──────────────────────┘
 //!                                │ engines on disk (data_dir), clock, tasks
 //!                            process: opens, starts and drains all of it

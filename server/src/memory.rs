@@ -2,14 +2,14 @@
 //!
 //! | share | of the limit | beyond it |
 //! |---|---|---|
-//! | sorts, aggregates, joins | 1/4 | spill to disk, or 53200 |
+//! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
 //! | column blocks | 1/4 | scans read the row store |
 //! | row cache | 1/16 | eviction |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
 //! | long messages of clients | 1/8 | 53200 |
 //!
-//! Sessions, locks, write buffers and the row engine use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
+//! Sessions, locks, write buffers and cached plans use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
 
 use std::{
     ffi::{CStr, c_void},
@@ -116,7 +116,7 @@ impl Budget {
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.refuse_at.store(self.bytes / 8 * REFUSE_AT_EIGHTHS, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
-        sql::memory::measure_with(&PROCESS);
+        table::memory::measure_with(&PROCESS);
     }
 }
 
@@ -134,7 +134,7 @@ pub fn resident_bytes() -> usize {
     kib.unwrap_or(0usize) << 10
 }
 
-impl sql::memory::Meter for Process {
+impl table::memory::Meter for Process {
     #[allow(unsafe_code)]
     fn thread_bytes(&self) -> i64 {
         thread_local! {

@@ -10,9 +10,15 @@
 //! The ports are open from the beginning: a founder has to be asked before it is in a cluster, and a SQL client is
 //! told that the node is starting.
 
-use std::{io::Write, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io::Write,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use anyhow::Context;
+use columnar::{Limits, RowScan};
 use kv::Clock;
 use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads};
 use parking_lot::Mutex;
@@ -25,13 +31,8 @@ use platform::{
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
 use raftstore::{StoreConfig, engine::rocks::RocksEngine, log::files::FileLog};
-use sql::{
-    Gateway, GatewayConfig,
-    query::{
-        engine::{self, Limits},
-        scan::store::RowScan,
-    },
-};
+use session::{Gateway, GatewayConfig};
+use table::spill::SpillSpace;
 use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
@@ -75,6 +76,8 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// What the node runs with.
     pub settings: NodeSettings,
+    /// For the gateway.
+    engines: (columnar::Engine, SpillSpace),
     _data_dir: DataDir,
 }
 
@@ -106,13 +109,7 @@ impl Server {
             message_bytes: settings.memory.messages(),
         });
         let data_dir = DataDir::open(&settings.data_dir)?;
-        // Of several nodes in one process the first one's.
-        engine::limit(Limits {
-            folder: Some(data_dir.spill()?),
-            memory_bytes: settings.memory.queries(),
-            background: Some(background::runtime(sql::THREAD_STACK_BYTES).context("starting background threads")?),
-            ..Limits::default()
-        });
+        let engines = query_engines(&settings, &data_dir)?;
         let ports = Ports {
             grpc: bind("--listen", settings.listen).await?,
             sql: bind("--sql-listen", settings.sql_listen).await?,
@@ -150,6 +147,7 @@ impl Server {
             threads,
             stopping: watch::Sender::new(false),
             settings,
+            engines,
             _data_dir: data_dir,
         });
         server.clone().serve(ports);
@@ -178,6 +176,9 @@ impl Server {
             pd: Arc::new(self.node.pd_client()),
             clock: Arc::new(SystemClock),
             spawn: Arc::new(self.tasks.clone()),
+            columnar: Some(Arc::new(self.engines.0.clone())),
+            spill: self.engines.1.clone(),
+            background: background::runtime(session::THREAD_STACK_BYTES).ok(),
         });
         while let Err(error) = gateway.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
@@ -250,6 +251,16 @@ impl Server {
         self.stopping.send_replace(true);
         self.threads.stop();
     }
+}
+
+/// The columnar engine, and the memory and the files of all queries. Several nodes in one process share the first one's space.
+fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
+    static SPACE: OnceLock<SpillSpace> = OnceLock::new();
+    let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
+    let limits = Limits { folder: Some(data_dir.spill()?), background: Some(background), ..Limits::default() };
+    let space =
+        SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.disk_bytes, limits.folder.clone()));
+    Ok((columnar::Engine::new(limits), space.clone()))
 }
 
 async fn bind(flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {

@@ -1,4 +1,4 @@
--- What PostgreSQL's regression files found with flaredb.compute_by = columns.
+-- What PostgreSQL's regression files found with flaredb.columnar = force.
 CREATE TABLE t (id int4 PRIMARY KEY, a int4);
 INSERT INTO t VALUES (1, 1), (2, 4), (3, 5);
 SELECT 1.5 UNION (SELECT a FROM t UNION ALL SELECT id FROM t);

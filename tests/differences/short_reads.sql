@@ -1,4 +1,4 @@
--- Sorts and aggregates over few keys, and the cases that they leave to the row engine.
+-- Sorts and aggregates over few keys, and the cases that they leave to the executor.
 CREATE TABLE t (id int4 PRIMARY KEY, g int4, b int8, n numeric(38,2), c char(3), v varchar(4), f float8);
 CREATE INDEX ON t (g);
 INSERT INTO t SELECT i, i / 1100, 9223372036854775807 - i, i * 1.25, chr(97 + i % 3), nullif(i % 5, 0), i % 2 FROM generate_series(1, 1200) i;

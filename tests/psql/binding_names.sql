@@ -30,9 +30,9 @@ CREATE VIEW grouped AS WITH t AS (SELECT s FROM t), u AS (TABLE t) SELECT norm(s
 CREATE VIEW t AS SELECT 'later than ' || s AS s FROM t;
 CREATE TEMP TABLE t AS SELECT 'temporary' AS s;
 SELECT * FROM v, grouped, app.t;
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 TABLE v;
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 DELETE FROM v;
 SELECT (SELECT count(*) FROM public.t), count(*) FROM t;
 RESET search_path;

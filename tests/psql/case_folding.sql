@@ -36,7 +36,7 @@ create table parted (c text collate "C", g text generated always as (lower(c)) s
 create table part partition of parted default;
 insert into parted values ('É');
 select lower(c), g from part;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 execute p ('é');
 select count(*) from doc where to_tsvector('simple', body) @@ 'école';
 \set VERBOSITY terse

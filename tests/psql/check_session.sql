@@ -19,10 +19,10 @@ MERGE INTO t USING (VALUES (4)) v ON id = column1 WHEN NOT MATCHED THEN INSERT V
 COPY t (id, who, day) FROM STDIN;
 5	bind_writer	2020-01-01
 \.
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 INSERT INTO t SELECT id + 10, who FROM t;
 UPDATE t SET day = '2020-01-02';
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 SELECT put(6, 'postgres');
 SELECT put(7, 'bind_writer');
 RESET ROLE;

@@ -1,4 +1,4 @@
--- citext ignores case on every path: by keys, in the row engine and over columns.
+-- citext ignores case on every path: by keys, in the executor and over columns.
 \set VERBOSITY terse
 \pset format unaligned
 \pset tuples_only on
@@ -41,7 +41,7 @@ SELECT count(*) FROM (SELECT name FROM people UNION SELECT plain FROM people) AS
 SELECT id, tags @> '{red}', 'RED' = ANY (tags), array_position(tags, 'BLUE'), array_remove(tags, 'RED'), tags = '{RED}' FROM people ORDER BY 1;
 SELECT count(DISTINCT tags), count(DISTINCT (name, 1)) FROM people;
 SELECT * FROM chosen ORDER BY 1;
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 SELECT id FROM people WHERE name = 'ANN' ORDER BY 1;
 SELECT id FROM people WHERE name = 'ANN'::text OR name::text = 'bob' OR name = plain ORDER BY 1;
 SELECT id FROM people WHERE name IN ('ann', 'ÉMILE') ORDER BY 1;
@@ -72,7 +72,7 @@ SELECT count(*) FROM (SELECT name FROM people UNION SELECT plain FROM people) AS
 SELECT id, tags @> '{red}', 'RED' = ANY (tags), array_position(tags, 'BLUE'), array_remove(tags, 'RED'), tags = '{RED}' FROM people ORDER BY 1;
 SELECT count(DISTINCT tags), count(DISTINCT (name, 1)) FROM people;
 SELECT * FROM chosen ORDER BY 1;
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 -- Keys.
 INSERT INTO words VALUES ('Ann', 9);
 INSERT INTO words VALUES ('x', 9), ('X', 9);

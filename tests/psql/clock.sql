@@ -14,7 +14,7 @@ COPY stamped (id) FROM STDIN;
 3
 \.
 SELECT pg_sleep(0.01);
-SET LOCAL flaredb.compute_by = 'columns';
+SET LOCAL flaredb.columnar = 'force';
 INSERT INTO stamped SELECT id + 3 FROM stamped WHERE c < clock_timestamp();
 SELECT count(*), count(DISTINCT s), bool_and(s > now() AND c >= s) FROM stamped;
 COMMIT;

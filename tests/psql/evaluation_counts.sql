@@ -33,7 +33,7 @@ with s as (select random() r) select count(distinct (select r from s where t.id 
 select count(*) from (select distinct c from t order by c desc) s;
 select lower(c), n from (select distinct c, grp / 100 n from t order by c desc, n limit 2) s;
 select lower(c), n from (select distinct c, count(*) over (partition by grp) n from t order by c) s;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select n as a, n as b from (values (7)) v (n) group by a, rollup (b) order by 2;
 select q::text from (select grp as a, grp as b, grp as d, count(*) from t where grp = 1 group by cube (a, b), d) q order by 1;
 select * from twice order by 1, 2;
@@ -68,7 +68,7 @@ with s as (select distinct v from large limit 10) delete from large where v in (
 -- Over columns, a volatile expression is neither copied nor moved below groups.
 CREATE TABLE sampled (id int PRIMARY KEY, g int, n int);
 INSERT INTO sampled SELECT i, i % 20 FROM generate_series(1, 200) i;
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 SELECT DISTINCT count(*) FROM sampled GROUP BY g HAVING random() < 0.8;
 SELECT DISTINCT n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s WHERE g > 0 AND random() < 0.8;
 UPDATE sampled SET n = s.n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s WHERE s.g = sampled.g AND random() < 0.8;
@@ -83,6 +83,6 @@ SELECT DISTINCT n FROM (SELECT g, count(*) AS n FROM sampled GROUP BY g) s JOIN 
 SELECT count(*) BETWEEN 40 AND 160 FROM sampled WHERE random()::int IN (SELECT 1 FROM sampled);
 -- An outer reference makes a volatile LATERAL subquery run for each row, also in a column that nothing reads.
 SELECT count(DISTINCT u) FROM sampled, LATERAL (SELECT gen_random_uuid() AS u, id) l;
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 SELECT count(DISTINCT u) FROM sampled LEFT JOIN LATERAL (VALUES (gen_random_uuid(), id)) l (u) ON true;
 SELECT count(DISTINCT (SELECT u FROM (SELECT gen_random_uuid() AS u, id) l)) FROM sampled;

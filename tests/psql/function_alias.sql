@@ -70,7 +70,7 @@ select id from doc;
 reset role;
 prepare walk (jsonb) as select e from jsonb_array_elements($1) e;
 execute walk ('[3]');
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select e from doc join jsonb_array_elements_text('[1,2]') e on e::int = id;
 drop owned by function_alias_reader;
 drop role function_alias_reader;

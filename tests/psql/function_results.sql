@@ -69,7 +69,7 @@ create table other.scratch (n int);
 set search_path = other, public;
 select note();
 table scratch;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select b from scratch join unnest(array[row(1, 'x'::text)]) u (a int, b text) on a = n;
 -- A written cast to text counts beside citext.
 create extension citext schema public;

@@ -31,11 +31,11 @@ SELECT t::text::things, '(1,"",)'::things FROM things AS t WHERE id = 1;
 SELECT * FROM populate_record(NULL::things, 'id=>7');
 SELECT h, count(*) FROM things GROUP BY h ORDER BY h;
 SELECT max(h) FROM things;
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 SELECT h, count(*) FROM things GROUP BY h ORDER BY h;
 SELECT DISTINCT h -> 'a', h FROM things WHERE h ? 'b' OR h = '' ORDER BY 1;
 UPDATE things SET h = h || hstore('n', id::text) WHERE h @> 'a=>1';
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 ALTER TABLE things ADD UNIQUE (h);
 INSERT INTO things VALUES (7, 'n=>1,b=>t,a=>1');
 CREATE FUNCTION changes() RETURNS trigger LANGUAGE plpgsql AS $$

@@ -49,9 +49,9 @@ SELECT * FROM named WHERE k = 2;
 SELECT c::text, c || '!', to_tsvector(l, 'cats') FROM named WHERE k = 2;
 SELECT k FROM named WHERE c = 'keyed'::regclass;
 UPDATE named SET c = 'below' WHERE k = 1 RETURNING c;
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 SELECT c::text, t::text, f::text FROM named ORDER BY k;
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 CREATE TABLE copied AS SELECT c, f, cs FROM named;
 SELECT * FROM copied ORDER BY c::text;
 -- Row locks two levels of LATERAL deep.

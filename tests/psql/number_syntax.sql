@@ -23,7 +23,7 @@ select 1_000;
 select id from t where id = 0_1;
 insert into t values (1_0);
 do $$ declare n int; s text := '1_0'; begin n := s; end $$;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select s::bigint[] from t;
 -- Settings of old dumps.
 set default_with_oids = false;

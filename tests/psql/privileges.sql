@@ -1,4 +1,4 @@
--- Roles, owners and privileges on every path: key plans, the row engine, columns, COPY, cursors, functions, DDL.
+-- Roles, owners and privileges on every path: key plans, the executor, columns, COPY, cursors, functions, DDL.
 \pset format unaligned
 \pset footer off
 \set SHOW_CONTEXT never
@@ -124,10 +124,10 @@ insert into item (name, cost) values ('cap', 9);
 insert into tag (item) values (1);
 insert into tag (item) values (99);
 copy (select id, name from item order by id) to stdout;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select sum(cost) from item;
 insert into item (name, cost) select 'n' || g, g from generate_series(1, 2) g;
-reset flaredb.compute_by;
+reset flaredb.columnar;
 reset role;
 grant usage on all sequences in schema public to clerk;
 set role clerk;

@@ -21,5 +21,5 @@ select 'É'::word;
 create view v as select s from t where s ~ any ('{(?i)ü}');
 table v;
 do $$ declare n int; begin execute $q$select count(*) from t where lower(s) = lower('É')$q$ into n; raise notice '%', n; end $$;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select s, s ~ '(?i)é', s ~* all ('{ü,.}') from t order by 1;

@@ -45,5 +45,5 @@ select * from log order by 3, 1;
 create view pairs as select v.* from s, lateral (values (s.*)) v;
 table pairs;
 select from s, lateral (values (1), (s.*)) v;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 table pairs;

@@ -52,7 +52,7 @@ prepare q as
     (select count(*) from note join (values ('10')) v (t) on t = body where t::int > 0),
     (select sum((select count(*) from note where id = g and body::int > 0)) from generate_series(1, 3) g);
 execute q;
-set flaredb.compute_by = 'columns';
+set flaredb.columnar = 'force';
 select id from note where body::int > 0 order by 1;
 select count(*) from (select body::int as n from note) s where n = 10;
 select count(*) from first_notes where body::int > 0;
@@ -61,7 +61,7 @@ select g, (select count(*) from note where id = g and body::int > 0) from genera
 select * from reply;
 update note set tenant = 2 where body::int > 0;
 insert into note select g, g from generate_series(8, 9) g;
-reset flaredb.compute_by;
+reset flaredb.columnar;
 -- Writes.
 insert into note (id) values (4) returning *;
 insert into note values (5, 2);

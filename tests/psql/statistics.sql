@@ -11,7 +11,7 @@ SELECT relname, reltuples, relpages > 0 FROM pg_class WHERE relname IN ('st_town
 SELECT attname, null_frac, n_distinct, most_common_vals, most_common_freqs, histogram_bounds FROM pg_stats WHERE tablename = 'st_town' ORDER BY 1;
 SELECT attname, null_frac, n_distinct FROM pg_stats WHERE tablename = 'st_sale' ORDER BY 1;
 
-SET flaredb.compute_by = 'columns';
+SET flaredb.columnar = 'force';
 SELECT t.name, count(*), sum(amount) FROM st_sale a, st_town t, st_shop s WHERE a.shop = s.id AND s.town = t.id AND t.kind = 'port' GROUP BY 1 ORDER BY 1;
 SELECT count(*) FROM st_sale a JOIN st_shop s ON a.shop = s.id JOIN st_town t ON a.amount + s.town = t.id AND a.id > t.id * s.id;
 SELECT count(*) FROM st_sale a, st_town t, st_town u WHERE t.kind = u.kind;
@@ -27,7 +27,7 @@ SELECT t.id, (SELECT max(a.id) FROM st_sale a, st_shop s WHERE a.shop = s.id AND
 -- The sample has rows for which the condition fails. The table has none any more.
 DELETE FROM st_sale a USING st_shop s WHERE a.amount = s.id - 1 AND s.id < 5;
 SELECT count(*) FROM st_sale a, st_shop s WHERE a.shop = s.id AND 100 / amount > 3;
-RESET flaredb.compute_by;
+RESET flaredb.columnar;
 
 CREATE ROLE st_reader;
 GRANT SELECT (kind) ON st_town TO st_reader;

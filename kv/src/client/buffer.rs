@@ -6,14 +6,14 @@
 //! A statement's view reads the writes up to one generation. A write that replaces one of those keeps it while the view is held.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
     ops::Bound,
 };
 
 use bytes::Bytes;
 use proto::{
-    KeyRange,
-    wire::{EarlierWrite, Mutation, MutationKind},
+    KeyRange, Timestamp,
+    wire::{EarlierWrite, Mutation, MutationKind, RowEnd},
 };
 
 use crate::Error;
@@ -32,6 +32,9 @@ const WRITE_OVERHEAD: usize = 128;
 
 /// The generation of a reader that sees all writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
+
+/// Stands for the `seen_ts` of a covered write until a timestamp above all that the transaction has seen is known.
+const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,9 +106,51 @@ struct Dated {
     write: Write,
     /// The key's earlier writes that views read, with their generations, oldest first.
     viewed: Vec<(u64, Write)>,
+    lineage: Option<Box<Lineage>>,
+    /// See [`Buffer::set_covered`].
+    is_covered: bool,
+}
+
+/// Which rows a key has had, where it is more than one row that was inserted, updated or deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Lineage {
+    /// How the key's stored row has left it, and in which generation.
+    departure: Option<(Departure, u64)>,
+    /// The key under which the present row is stored.
+    origin: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Departure {
+    Deleted,
+    /// To the key that names this one as its origin. Without such a key the row was deleted later.
+    Moved,
+    /// To a key that nobody may follow it to.
+    Untraceable,
 }
 
 impl Dated {
+    fn seen_ts(&self) -> u64 {
+        if self.is_covered { COVERED } else { 0 }
+    }
+
+    fn departure(&self) -> Option<(Departure, u64)> {
+        self.lineage.as_ref()?.departure
+    }
+
+    fn origin(&self) -> Option<&Bytes> {
+        self.lineage.as_ref()?.origin.as_ref()
+    }
+
+    /// The lineage of the key after `write` has replaced this one.
+    fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
+        let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
+        let replaced = (has_row && self.write == Write::Delete).then_some((Departure::Deleted, self.generation));
+        let lineage =
+            Lineage { departure: self.departure().or(replaced), origin: self.origin().filter(|_| has_row).cloned() };
+        (lineage != Lineage::default()).then(|| Box::new(lineage))
+    }
+
     /// The newest write up to a generation.
     fn at(&self, generation: u64) -> Option<(u64, &Write)> {
         let all = self.viewed.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
@@ -138,6 +183,10 @@ pub(crate) struct Buffer {
     marks: Marks,
     savepoints: Marks,
     views: Marks,
+    /// The generation of the last write, and the place of the statement that made it.
+    last_writer: (u64, Option<u64>),
+    /// Rows that have left their key and not yet reached the new one: origin and generation, by the new key.
+    moving: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
 impl Buffer {
@@ -155,6 +204,21 @@ impl Buffer {
     /// A place whose writes stay readable here, whatever replaces them. Costs their memory while the place is held.
     pub(crate) fn view(&self) -> Mark {
         self.views.hold_with(&self.marks)
+    }
+
+    /// The next write is made by this statement, or outside of any. All writes of one generation have the same maker.
+    pub(crate) fn attribute(&mut self, statement: Option<&Mark>) {
+        let (generation, writer) = (self.marks.next(), statement.map(Mark::generation));
+        if self.last_writer == (generation, writer) {
+            return;
+        }
+        if self.last_writer.0 == generation {
+            self.marks.advance();
+        }
+        self.last_writer = (self.marks.next(), writer);
+        if let Some(statement) = statement {
+            statement.note_write(self.last_writer.0);
+        }
     }
 
     /// Generations that are still wanted, sorted.
@@ -182,7 +246,8 @@ impl Buffer {
             };
             self.bytes -= new.map_or(0, |new| key_bytes + new.bytes());
         }
-        self.marks.hold();
+        self.moving.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
+        self.marks.advance();
     }
 
     /// Nobody can go back any more.
@@ -207,6 +272,7 @@ impl Buffer {
             marks: self.marks.clone(),
             savepoints: self.savepoints.clone(),
             views: self.views.clone(),
+            last_writer: self.last_writer,
             ..Buffer::default()
         };
         std::mem::replace(self, rest)
@@ -229,7 +295,11 @@ impl Buffer {
             earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
-            Mutation { kind, key, value, seen_ts: 0, generation, earlier }
+            // The row may move again when its origin is no longer known here, so a spill names no new key.
+            let row_end = dated.departure().map(|(departure, generation)| {
+                Box::new(RowEnd { moved: departure != Departure::Deleted, new_key: Bytes::new(), generation })
+            });
+            Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, guard: None }
         };
         self.writes.iter().map(mutation).collect()
     }
@@ -240,58 +310,101 @@ impl Buffer {
     }
 
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        let write = match self.write(&key) {
-            Some(Write::Insert(_) | Write::Undone) => Write::Insert(value),
-            _ => Write::Put(value),
-        };
-        self.set(key, write)
+        self.set(key, false, |old| match old {
+            Some(Write::Insert(_) | Write::Undone) => Some(Write::Insert(value)),
+            _ => Some(Write::Put(value)),
+        })
     }
 
     pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        let write = match self.write(&key) {
-            Some(Write::Put(_) | Write::Insert(_)) => return Err(Error::AlreadyExists { key }),
-            Some(Write::Delete) => Write::Put(value),
-            Some(Write::Undone | Write::Lock) | None => Write::Insert(value),
-        };
-        self.set(key, write)
+        self.set(key, false, |old| match old {
+            Some(Write::Put(_) | Write::Insert(_)) => None,
+            Some(Write::Delete) => Some(Write::Put(value)),
+            Some(Write::Undone | Write::Lock) | None => Some(Write::Insert(value)),
+        })
     }
 
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
-        let write = match self.write(&key) {
-            Some(Write::Insert(_) | Write::Undone) => Write::Undone,
-            _ => Write::Delete,
-        };
-        self.set(key, write)
+        self.set(key, false, |old| match old {
+            Some(Write::Insert(_) | Write::Undone) => Some(Write::Undone),
+            _ => Some(Write::Delete),
+        })
+    }
+
+    /// Sets or removes a key whose conflicts are those of another key.
+    pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
+        self.set(key, true, |_| Some(value.map_or(Write::Delete, Write::Put)))
+    }
+
+    pub(crate) fn has_covered(&self) -> bool {
+        self.writes.values().any(|dated| dated.is_covered)
+    }
+
+    /// Deletes a key whose row is about to be written under `new_key`.
+    pub(crate) fn delete_moved(&mut self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
+        let old = self.writes.get(&key);
+        let is_stored_row =
+            old.is_none_or(|old| old.lineage.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
+        let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(Dated::origin).cloned() };
+        self.delete(key.clone())?;
+        if is_stored_row && let Some(dated) = self.writes.get_mut(&key) {
+            let departure = if new_key.is_some() { Departure::Moved } else { Departure::Untraceable };
+            dated.lineage.get_or_insert_default().departure = Some((departure, dated.generation));
+        }
+        self.moving.extend(new_key.zip(origin.map(|origin| (origin, self.marks.next()))));
+        Ok(())
     }
 
     pub(crate) fn lock(&mut self, key: Bytes) -> Result<(), Error> {
         if self.writes.contains_key(&key) {
             return Ok(());
         }
-        self.set(key, Write::Lock)
+        self.set(key, false, |_| Some(Write::Lock))
     }
 
     fn write(&self, key: &[u8]) -> Option<&Write> {
         self.writes.get(key).map(|dated| &dated.write)
     }
 
-    fn set(&mut self, key: Bytes, write: Write) -> Result<(), Error> {
-        let added = key.len() + write.bytes();
+    /// `change` gives the write that follows the key's present one; `None` for [`Error::AlreadyExists`].
+    fn set(
+        &mut self,
+        key: Bytes,
+        is_covered: bool,
+        change: impl FnOnce(Option<&Write>) -> Option<Write>,
+    ) -> Result<(), Error> {
+        let (key_bytes, count) = (key.len(), self.writes.len());
+        let entry = self.writes.entry(key);
+        let old = if let Entry::Occupied(old) = &entry { Some(old.get()) } else { None };
+        let write =
+            change(old.map(|old| &old.write)).ok_or_else(|| Error::AlreadyExists { key: entry.key().clone() })?;
+        let added = key_bytes + write.bytes();
         if added > MAX_ROW_BYTES {
             return Err(Error::TooLarge(format!("a key with its value has at most {MAX_ROW_BYTES} bytes")));
         }
         if self.bytes + self.undo_bytes + added > MAX_BYTES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BYTES} bytes")));
         }
-        let viewed = self.writes.get(&key).map(|old| old.seen_by(&self.views.held()));
-        if (self.writes.len() >= MAX_WRITES && viewed.is_none()) || self.undo.len() >= MAX_WRITES {
+        if (count >= MAX_WRITES && old.is_none()) || self.undo.len() >= MAX_WRITES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_WRITES} keys")));
         }
-        let new = Dated { generation: self.marks.next(), write, viewed: viewed.unwrap_or_default() };
-        let key_bytes = key.len();
+        let mut lineage = old.filter(|_| !is_covered).and_then(|old| old.lineage_after(&write));
+        if matches!(write, Write::Put(_) | Write::Insert(_))
+            && let Some((origin, _)) = self.moving.remove(entry.key())
+        {
+            lineage.get_or_insert_default().origin = Some(origin);
+        }
+        let viewed = old.map(|old| old.seen_by(&self.views.held())).unwrap_or_default();
+        let new = Dated { generation: self.marks.next(), write, viewed, lineage, is_covered };
         self.bytes += key_bytes + new.bytes();
-        let undone = (!self.savepoints.is_empty()).then(|| key.clone());
-        let old = self.writes.insert(key, new);
+        let undone = (!self.savepoints.is_empty()).then(|| entry.key().clone());
+        let old = match entry {
+            Entry::Occupied(mut entry) => Some(entry.insert(new)),
+            Entry::Vacant(entry) => {
+                entry.insert(new);
+                None
+            }
+        };
         self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.bytes());
         match undone {
             Some(key) => {
@@ -301,6 +414,16 @@ impl Buffer {
             None => self.forget_undo(),
         }
         Ok(())
+    }
+
+    /// The generation of the key's last change, and the value that it has left.
+    pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
+        let dated = self.writes.get(key)?;
+        match dated.write.own() {
+            Own::Value(value) => Some((dated.generation, Some(value))),
+            Own::Gone => Some((dated.generation, None)),
+            Own::Unknown => None,
+        }
     }
 
     /// What a reader of the writes up to a generation finds under a key.
@@ -317,7 +440,11 @@ impl Buffer {
     }
 
     /// The same for the written keys in `range`, in order.
-    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange, generation: u64) -> impl Iterator<Item = (Bytes, Own)> {
+    pub(crate) fn range<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        generation: u64,
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Own)> {
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
         let bounds = (Bound::Included(range.start.as_ref()), upper);
         let inside = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
@@ -326,18 +453,32 @@ impl Buffer {
 
     /// The changes as they are prewritten, in key order; the buffer is empty afterwards.
     pub(crate) fn take(&mut self) -> Vec<Mutation> {
-        let Buffer { writes, .. } = std::mem::take(self);
+        let writes = std::mem::take(&mut self.writes);
+        (self.bytes, self.undo, self.undone, self.undo_bytes, self.moving) = Default::default();
+        let arrivals = writes.iter().filter_map(|(key, dated)| Some((dated.origin()?.clone(), key.clone())));
+        let mut new_keys = BTreeMap::from_iter(arrivals);
         let mutation = |(key, dated): (Bytes, Dated)| {
+            let row_end = dated.departure().map(|(departure, _)| {
+                let new_key = new_keys.remove(&key);
+                let moved = new_key.is_some() || departure == Departure::Untraceable;
+                Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })
+            });
+            let seen_ts = dated.seen_ts();
             let (kind, value) = match dated.write {
                 Write::Put(value) => (MutationKind::Put, value),
                 Write::Insert(value) => (MutationKind::Insert, value),
                 Write::Delete => (MutationKind::Delete, Bytes::new()),
                 Write::Undone | Write::Lock => (MutationKind::Lock, Bytes::new()),
             };
-            Mutation { kind: kind as i32, key, value, ..Mutation::default() }
+            Mutation { kind: kind as i32, key, value, seen_ts, row_end, ..Mutation::default() }
         };
         writes.into_iter().map(mutation).collect()
     }
+}
+
+/// Lets the covered writes pass all versions up to `ts`.
+pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
+    mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
 
 fn undo_bytes(key: &Bytes, old: Option<&Dated>) -> usize {

@@ -56,6 +56,9 @@ pub(crate) struct CommitJob {
     pub(crate) mutations: Vec<Mutation>,
     /// Rows that are locked and not written, sorted: the locks must have stood until all writes are prewritten.
     pub(crate) proven: Vec<Proof>,
+    /// These locks have stood after `floor` was issued, so their next owner reads above it. A commit at one above `floor` then needs no
+    /// other proof: that owner sees it, or has read first and so made this timestamp impossible.
+    pub(crate) only_above_floor: bool,
     /// Of a serializable transaction.
     pub(crate) reads: Reads,
     /// What stores had told before `floor` was taken.
@@ -87,7 +90,7 @@ type Doing = BoxFuture<'static, Option<Event>>;
 /// Commits, or says why not.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mutations = std::mem::take(&mut job.mutations);
-    let (one_pc, reads) = (job.proven.is_empty(), !job.reads.spans.is_empty());
+    let (one_pc, reads) = (job.proven.is_empty() || job.only_above_floor, !job.reads.spans.is_empty());
     let mut committer = match job.spilled {
         true => Committer::spilled(mutations),
         false => Committer::new(mutations, one_pc, reads),
@@ -274,6 +277,7 @@ impl Job {
         let (mut end, mut bytes) = (run.start, 0);
         for mutation in &self.keys[run.clone()] {
             bytes += mutation.key.len() + mutation.value.len();
+            bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());
             let fits = bytes <= MAX_REQUEST_BYTES && end - run.start < MAX_REQUEST_KEYS;
             if end > run.start && !(fits && route.region.range.contains(&mutation.key)) {
                 break;
@@ -331,6 +335,7 @@ impl Job {
             reads: reads.iter().map(Into::into).collect(),
             snapshot_ts: self.job.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
+            only_above_floor: self.job.only_above_floor,
             newest_reads: self.job.known.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };

@@ -25,7 +25,9 @@ pub(crate) struct Mark(Arc<Held>);
 #[derive(Debug)]
 struct Held {
     generation: u64,
-    all: Vec<Marks>,
+    all: [Option<Marks>; 2],
+    /// Of a statement: a bit for each later generation, set if the statement has made its writes.
+    written: Mutex<Vec<u64>>,
 }
 
 impl Marks {
@@ -34,21 +36,26 @@ impl Marks {
         self.generation.load(Ordering::Relaxed) + 1
     }
 
+    /// Begins a new generation.
+    pub(crate) fn advance(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Marks the place that the transaction is at: what it writes from now on is of a later generation.
     pub(crate) fn hold(&self) -> Mark {
-        self.hold_in(Vec::new())
+        self.hold_in(None)
     }
 
     /// The same, in both sets; the generations are those of `main`.
     pub(crate) fn hold_with(&self, main: &Marks) -> Mark {
-        main.hold_in(vec![self.clone()])
+        main.hold_in(Some(self.clone()))
     }
 
-    fn hold_in(&self, mut all: Vec<Marks>) -> Mark {
+    fn hold_in(&self, other: Option<Marks>) -> Mark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
-        all.push(self.clone());
-        all.iter().for_each(|marks| *marks.held.lock().entry(generation).or_default() += 1);
-        Mark(Arc::new(Held { generation, all }))
+        let all = [Some(self.clone()), other];
+        all.iter().flatten().for_each(|marks| *marks.held.lock().entry(generation).or_default() += 1);
+        Mark(Arc::new(Held { generation, all, written: Mutex::default() }))
     }
 
     /// Generations that are held, sorted.
@@ -67,11 +74,26 @@ impl Mark {
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation
     }
+
+    /// The statement that began here writes in a later generation.
+    pub(crate) fn note_write(&self, generation: u64) {
+        let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
+        if written.len() <= bit / 64 {
+            written.resize(bit / 64 + 1, 0);
+        }
+        written[bit / 64] |= 1 << (bit % 64);
+    }
+
+    /// Whether [`Mark::note_write`] was told of this generation.
+    pub(crate) fn has_written_in(&self, generation: u64) -> bool {
+        let bit = generation.saturating_sub(self.0.generation) as usize;
+        self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
+    }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        for marks in &self.all {
+        for marks in self.all.iter().flatten() {
             let mut held = marks.held.lock();
             if let Some(count) = held.get_mut(&self.generation) {
                 *count -= 1;

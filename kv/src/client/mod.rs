@@ -35,7 +35,10 @@ mod scan;
 mod size;
 mod sleepers;
 mod snapshot;
+mod spans;
 mod spill;
+mod statement;
+mod tickets;
 mod txn;
 mod validate;
 
@@ -59,8 +62,11 @@ use region_map::RegionMap;
 
 pub use region_map::Route;
 pub use round_trips::RoundTrips;
-pub use row_locks::{LockRelease, LockedRow, OnLocked, RowLock};
+pub use row_locks::{LockRelease, LockedRow, OnLocked, RowFate, RowLock};
 pub use scan::{Page, Scan, ScanOptions};
+pub use spans::{SpanOptions, SpanPage};
+pub use statement::OwnChange;
+pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
 
 /// How long after its beginning a commit's outcome is looked for at most, whatever happened to the process meanwhile; what

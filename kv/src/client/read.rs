@@ -51,7 +51,10 @@ impl Client {
     /// The values of sorted, distinct keys that are visible to a read; those that exist, in order.
     pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: At) -> Result<Vec<KeyValue>, Error> {
         let deadline = self.deadline();
-        if keys.len() == 1 {
+        let is_in_one_region = |first: &Bytes, last: &Bytes| {
+            self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
+        };
+        if !matches!(&keys[..], [first, .., last] if keys.len() > MAX_KEYS || !is_in_one_region(first, last)) {
             return self.read_region(keys, at, deadline).await;
         }
         let groups = self.group(keys, |k| k, deadline).await?;

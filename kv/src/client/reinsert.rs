@@ -22,7 +22,10 @@ impl Txn {
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
         let (snapshot, mut deleted) = (self.first_snapshot(), Vec::new());
         for (key, row) in keys.iter().zip(rows) {
-            if row.value.is_none() && row.commit_ts > snapshot && self.own(key).is_none() {
+            if row.value.is_none()
+                && row.commit_ts > snapshot
+                && (self.own(key).is_none() || self.state()?.buffer.is_inserted(key))
+            {
                 let count = self.state()?.reinserted.len() + deleted.len();
                 if count >= MAX_REINSERTED || self.has_read(key) {
                     return Err(Error::Conflict { key: key.clone() });
@@ -42,6 +45,11 @@ impl Txn {
             *state.reinserted.entry(key).or_default() |= is_visible;
         }
         Ok(())
+    }
+
+    /// Whether it has inserted a key that was deleted since its snapshot. Only a read of that very key notices the two rows.
+    pub fn has_reinserted(&self) -> bool {
+        !self.inner.state.lock().reinserted.is_empty()
     }
 
     /// [`Error::Conflict`] if this handle sees both a deleted row and the transaction's own row under `key`.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{
     FutureExt,
     channel::oneshot,
-    future::{BoxFuture, Either, Shared, join_all, select},
+    future::{BoxFuture, Either, Shared, join_all, select, try_join_all},
 };
 use proto::{
     RegionId, StoreId, Term, Timestamp,
@@ -21,7 +21,7 @@ use proto::{
 };
 
 use super::{
-    Client,
+    Client, OwnChange,
     backoff::Backoff,
     buffer::{NEWEST, Own},
     held::{Downgrade, Proof},
@@ -33,6 +33,8 @@ use super::{
 
 /// Rows of one request at most.
 const MAX_KEYS: usize = 1024;
+/// Rows that one call locks before it looks whether the transaction has too many locks in memory.
+const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
 /// Bytes of the statement that others are shown.
 const MAX_LABEL_BYTES: usize = 200;
 
@@ -79,6 +81,29 @@ pub struct LockedRow {
     pub commit_ts: Timestamp,
     /// It was left out, and the rest says nothing.
     pub skipped: bool,
+    /// Whether this transaction has changed the key since the handle's statement began.
+    pub own_change: OwnChange,
+    /// What other transactions have done to the row that the key had in the handle's snapshot. Not for [`RowLock::absent`].
+    pub fate: RowFate,
+}
+
+/// What became of a row since a snapshot. Unless it is the same row, the key's value is that of another row, or none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum RowFate {
+    /// It still has its key, and may have been updated.
+    #[default]
+    Same,
+    /// It was deleted.
+    Deleted,
+    /// Its key was changed.
+    Moved {
+        /// The new key.
+        key: Bytes,
+        /// When that was committed.
+        at: Timestamp,
+    },
+    /// It has moved to another table, or by a transaction that has spilled.
+    Untraceable,
 }
 
 impl Txn {
@@ -108,6 +133,11 @@ impl Txn {
             state.locks.downgrade(rows)
         };
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// When another transaction last changed a row that this one has locked in `mode` or a stronger one.
+    pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
+        self.state().ok()?.locks.seen(key, mode)
     }
 
     /// Whether the transaction has a row lock of `key` in `mode` or a stronger one.
@@ -152,43 +182,139 @@ impl Txn {
     /// Locks rows until the transaction ends, and reads them: in the order asked, each as it is now, whatever the
     /// snapshot. Rows that do not exist are locked only when `lock` says so.
     pub async fn lock_rows(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let mut ask: Vec<Bytes> = {
-            let state = self.state()?;
-            let known = |key: &&Bytes| state.locks.seen(key, lock.mode).is_some();
-            keys.iter().filter(|key| !known(key) || state.own(key, NEWEST) == Own::Unknown).cloned().collect()
-        };
-        ask.sort_unstable();
-        ask.dedup();
-        let found = if ask.is_empty() { Vec::new() } else { self.lock_stored(&ask, lock).await? };
-        let state = self.state()?;
-        let row = |key: &Bytes| {
-            let stored = ask.binary_search(key).ok().map(|at| found[at].clone());
-            let mut row = stored.unwrap_or_else(|| LockedRow {
-                commit_ts: state.locks.version(key).unwrap_or_default(),
-                ..LockedRow::default()
-            });
-            match state.own(key, NEWEST) {
-                Own::Value(value) => row.value = Some(value),
-                Own::Gone => row.value = None,
-                Own::Unknown => return row,
-            }
-            if state.reinserted.contains_key(key) {
-                // The other transaction has deleted an earlier row, not this one.
-                row.commit_ts = Timestamp::ZERO;
-            }
-            row
-        };
-        Ok(keys.iter().map(row).collect())
+        let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
+        for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
+            rows.append(&mut self.lock_since(keys, lock, snapshot).await?);
+            self.make_room_for_locks().await?;
+        }
+        Ok(rows)
     }
 
-    async fn lock_stored(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let client = self.asking().into_owned();
+    /// Locks keys that were written since the last [`Txn::make_room`]. A row has a value only where an insertion of this
+    /// transaction has met a stored value: that is a duplicate. Never spills.
+    pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
+        let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
+        let state = self.state()?;
+        for (key, row) in keys.iter().zip(&mut rows) {
+            row.value.take_if(|_| !state.buffer.is_inserted(key));
+        }
+        Ok(rows)
+    }
+
+    /// Follows a row that [`Txn::lock_rows`] has returned through all changes of its key, and locks it there. Returns its present key
+    /// and the row, which has no value if it was deleted or is [`RowFate::Untraceable`].
+    pub async fn follow_row(
+        &self,
+        mut key: Bytes,
+        mut row: LockedRow,
+        lock: &RowLock,
+    ) -> Result<(Bytes, LockedRow), Error> {
+        while let RowFate::Moved { key: new_key, at } = row.fate {
+            row = self.lock_since(std::slice::from_ref(&new_key), lock, Some(at)).await?.pop().unwrap_or_default();
+            key = new_key;
+        }
+        if row.fate != RowFate::Same {
+            (row.value, row.own_change) = (None, OwnChange::None);
+        }
+        Ok((key, row))
+    }
+
+    async fn lock_since(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let (mut ask, mut own) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        {
+            let state = self.state()?;
+            for key in keys {
+                let write = state.newest_write(key);
+                let version = write.as_ref().and_then(|_| state.locks.seen(key, lock.mode));
+                if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
+                    ask.push(key.clone());
+                }
+                own.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
+            }
+        }
+        let mut rows = self.lock_any_order(keys, ask, lock, snapshot).await?;
+        for (row, own) in rows.iter_mut().zip(own) {
+            let Some(((generation, value), version, is_reinserted)) = own else { continue };
+            (row.value, row.own_change) = (value, self.change_in(generation));
+            // After a reinsertion the other transaction has deleted an earlier row, not this one.
+            row.commit_ts =
+                if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
+            if row.own_change == OwnChange::None || is_reinserted {
+                // The handle has read this write, not the snapshot's row.
+                row.fate = RowFate::Same;
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Locks those of `keys` that are in `ask`. Returns what the stores have of each of `keys`; for the others an empty row.
+    async fn lock_any_order(
+        &self,
+        keys: &[Bytes],
+        mut ask: Vec<Bytes>,
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        ask.sort_unstable();
+        ask.dedup();
+        let rows = match ask.len() {
+            0 => Vec::new(),
+            2.. if lock.on_locked == OnLocked::Skip => Box::pin(self.lock_in_parallel(&ask, lock, snapshot)).await?,
+            _ => self.lock_stored(&ask, lock, snapshot).await?,
+        };
+        if ask == keys {
+            return Ok(rows);
+        }
+        Ok(keys.iter().map(|key| ask.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default()).collect())
+    }
+
+    /// Asks all regions at once. Only for requests that wait in no queue, and so need no order.
+    async fn lock_in_parallel(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let groups = self.client().group(keys.to_vec(), |key| key, self.client().deadline()).await?;
+        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_stored(keys, lock, snapshot)));
+        Ok(try_join_all(requests).await?.into_iter().flatten().collect())
+    }
+
+    /// Makes the shared locks exclusive where nobody else holds the row, and leaves them to the next spill.
+    pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
+        let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
+        let keys = Vec::from_iter(self.state()?.locks.locked().cloned());
+        let (mut rest, mut waits) = (&keys[..], Waits::new(self.client(), None));
+        while !rest.is_empty() {
+            let rows = self.lock_head(rest, &lock, &mut waits).await?;
+            let mut state = self.state()?;
+            for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
+                state.guarded.insert(key.clone());
+                state.buffer.lock(key.clone())?;
+            }
+            rest = &rest[rows.len()..];
+        }
+        Ok(())
+    }
+
+    async fn lock_stored(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let client = self.client();
         let until = match lock.on_locked {
             OnLocked::WaitFor(limit) => Some(client.inner.clock.now() + limit),
             _ => None,
         };
         self.keep_alive();
-        let mut waits = Waits { deadline: client.deadline(), backoff: Backoff::ROUTING, locks: LockWait::on_keys() };
+        let mut waits = Waits::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         while rows.len() < keys.len() {
             let rest = &keys[rows.len()..];
@@ -203,20 +329,22 @@ impl Txn {
                     }
                 }
             };
+            if !locked.is_empty() {
+                waits.snapshot_ts = snapshot.unwrap_or_default().0;
+            }
             rows.extend(locked);
-            self.make_room_for_locks().await?;
         }
         Ok(rows)
     }
 
     /// Asks the region of the first of `keys` for those that lie in it: their rows, or none when it has to be asked again.
     async fn lock_head(&self, keys: &[Bytes], lock: &RowLock, waits: &mut Waits) -> Result<Vec<LockedRow>, Error> {
-        let client = self.client();
+        let client = self.asking();
         let route = client.locate(&keys[0], waits.deadline).await?;
         let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
         let keys = &keys[..inside];
         self.state()?.locks.ask(keys, lock.mode, route.store);
-        let body = Body::LockRows(self.request(keys, lock)?);
+        let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
         let attempt = client.attempt(&route, body, waits.backoff.patience(), waits.deadline).await;
         let Some(reply) = client.settle(attempt, &mut waits.backoff, waits.deadline).await? else {
             return Ok(Vec::new());
@@ -226,6 +354,7 @@ impl Txn {
         };
         // It lives, and the wait may take as long as it takes.
         waits.deadline = client.deadline();
+        waits.snapshot_ts = response.snapshot_ts;
         match response.error.map(Refusal::from) {
             None if response.waiting => Ok(Vec::new()),
             None if response.rows.len() == keys.len() => {
@@ -241,7 +370,7 @@ impl Txn {
         }
     }
 
-    fn request(&self, keys: &[Bytes], lock: &RowLock) -> Result<LockRowsRequest, Error> {
+    fn request(&self, keys: &[Bytes], lock: &RowLock, snapshot_ts: u64) -> Result<LockRowsRequest, Error> {
         let policy = match lock.on_locked {
             OnLocked::Wait | OnLocked::WaitFor(_) => RowLockPolicy::Wait,
             OnLocked::Refuse => RowLockPolicy::Refuse,
@@ -263,6 +392,7 @@ impl Txn {
             twin: self.twin().0,
             held,
             downgrades,
+            snapshot_ts,
         })
     }
 
@@ -282,7 +412,9 @@ impl Txn {
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
-                if let (false, Some(reads)) = (row.skipped, &mut state.reads) {
+                // A probe only says which key to lock, and that lock is what the caller relies on.
+                let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
+                if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
                     // That it is not there, nothing else keeps true.
                     reads.add_key(key);
                 }
@@ -290,7 +422,14 @@ impl Txn {
                 // The first lock went with a leader, and somebody wrote before this one.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            locked.push(LockedRow { value: row.exists.then_some(row.value), commit_ts, skipped: row.skipped });
+            let fate = match row.row_end {
+                None => RowFate::Same,
+                Some(end) if !end.moved => RowFate::Deleted,
+                Some(end) if end.new_key.is_empty() => RowFate::Untraceable,
+                Some(end) => RowFate::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
+            };
+            let (value, own_change) = (row.exists.then_some(row.value), self.change_in(row.own_generation));
+            locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
         }
         Ok(locked)
     }
@@ -318,6 +457,15 @@ struct Waits {
     deadline: Deadline,
     backoff: Backoff,
     locks: LockWait,
+    /// See [`LockRowsRequest::snapshot_ts`].
+    snapshot_ts: u64,
+}
+
+impl Waits {
+    fn new(client: &Client, snapshot: Option<Timestamp>) -> Self {
+        let snapshot_ts = snapshot.unwrap_or_default().0;
+        Waits { deadline: client.deadline(), backoff: Backoff::ROUTING, locks: LockWait::on_keys(), snapshot_ts }
+    }
 }
 
 impl Client {
@@ -403,7 +551,17 @@ impl Client {
         proofs: Vec<Proof>,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let mut rest = &proofs[..];
+        let regions = proofs.chunk_by(|a, b| a.place == b.place);
+        let checks = Vec::from_iter(regions.map(|proofs| self.check_region_rows(start_ts, proofs, deadline)));
+        try_join_all(checks).await.map(drop)
+    }
+
+    async fn check_region_rows(
+        &self,
+        start_ts: Timestamp,
+        mut rest: &[Proof],
+        deadline: Deadline,
+    ) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while let Some(first) = rest.first() {
             let route = self.locate(&first.key, deadline).await?;

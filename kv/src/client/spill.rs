@@ -41,7 +41,7 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 use super::{
     Client, CommitOptions,
     backoff::Backoff,
-    buffer::{Buffer, NEWEST, Own},
+    buffer::{self, Buffer, Own},
     commit::{self, CommitJob, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
     held::Proof,
     marks::Mark,
@@ -123,6 +123,11 @@ impl Spilled {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
 
+    /// Grows whenever writes cease to be readable in this memory.
+    pub(crate) fn parts_left(&self) -> u64 {
+        self.parts - u64::from(self.leaving.is_some())
+    }
+
     /// Keys of a range may have been spilled.
     pub(crate) fn touches(&self, range: &KeyRange) -> bool {
         let extents = self.hold.extents.lock();
@@ -148,21 +153,13 @@ impl Txn {
         self.inner.state.lock().spilled.is_some()
     }
 
+    /// Grows whenever writes have left this memory. While it stays the same, the buffer has all writes since an earlier call.
+    pub fn spill_count(&self) -> u64 {
+        self.inner.state.lock().spilled.as_ref().map_or(0, Spilled::parts_left)
+    }
+
     pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
         self.inner.own_writes(self.generation())
-    }
-
-    /// The newest generation of writes that this handle sees.
-    pub(crate) fn generation(&self) -> u64 {
-        self.view.as_ref().map_or(NEWEST, Mark::generation)
-    }
-
-    /// A handle for what a statement reads: of the transaction's writes it sees those that were made before now.
-    /// A handle of that kind gives a clone of itself.
-    #[must_use]
-    pub fn as_statement(&self) -> Txn {
-        let view = self.view.clone().unwrap_or_else(|| self.inner.state.lock().buffer.view());
-        Txn { view: Some(view), ..self.clone() }
     }
 
     /// Leaves writes with the stores when they have become too many for this memory. To be called between writes that are many. After
@@ -187,7 +184,8 @@ impl Txn {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// Writes row locks down when they are too many. Shared ones can't be: [`Error::TooLarge`].
+    /// Writes row locks down when they are too many. A written lock is exclusive, so shared ones are strengthened first.
+    /// [`Error::TooLarge`] when other transactions share too many of those rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let held = || self.state().map(|state| state.locks.len());
@@ -195,8 +193,12 @@ impl Txn {
             return Ok(());
         }
         Box::pin(self.spill()).await?;
+        if held()? > limit - limit / 8 {
+            Box::pin(self.escalate_shared_locks()).await?;
+            Box::pin(self.spill()).await?;
+        }
         match held()? > limit {
-            true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows"))),
+            true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others"))),
             false => Ok(()),
         }
     }
@@ -204,8 +206,13 @@ impl Txn {
     /// Leaves all writes with the stores.
     pub(crate) async fn spill(&self) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
+        let has_covered = self.state()?.buffer.has_covered();
+        let now = match has_covered {
+            true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
+            false => self.inner.start_ts,
+        };
         // One that was broken off is sent first, and again.
-        while let Some((part, hold)) = self.next_part()? {
+        while let Some((part, hold)) = self.next_part(now)? {
             if let Err(error) = hold.leave(self, &part).await {
                 self.rollback();
                 return Err(error);
@@ -215,8 +222,8 @@ impl Txn {
         Ok(())
     }
 
-    /// The part that is on its way, or the next one; `None` when nothing is left.
-    fn next_part(&self) -> Result<Option<Leaving>, Error> {
+    /// The part that is on its way, or the next one; `None` when nothing is left. Covered writes pass versions up to `now`.
+    fn next_part(&self, now: Timestamp) -> Result<Option<Leaving>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
         if let Some(Spilled { hold, leaving: Some(part), .. }) = &state.spilled {
@@ -231,6 +238,7 @@ impl Txn {
         }
         let buffer = state.buffer.split();
         let mut mutations = buffer.spilled();
+        buffer::cover_up_to(&mut mutations, now);
         let trusting = self.inner.client.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
             if let Some(seen) = state.locks.version(&mutation.key) {
@@ -334,7 +342,19 @@ impl Txn {
         let mutations = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
         // All is locked: what is left goes by a timestamp that is taken now.
         let (known, spilled) = (Default::default(), true);
-        let job = CommitJob { client, start_ts, floor, max_commit_ts, ttl, mutations, proven, reads, known, spilled };
+        let job = CommitJob {
+            client,
+            start_ts,
+            floor,
+            max_commit_ts,
+            ttl,
+            mutations,
+            proven,
+            only_above_floor: false,
+            reads,
+            known,
+            spilled,
+        };
         let committed = commit::run(job).await?;
         hold.settled.store(true, Ordering::SeqCst);
         hold.clone().resolve_later(committed);

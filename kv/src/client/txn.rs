@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use proto::{
     KeyRange, StoreId, Timestamp,
-    wire::{Mutation, RowLockMode},
+    wire::{Mutation, RowLockMode, RowLockPlace},
 };
 use raftstore::Instant;
 
@@ -35,6 +35,9 @@ use super::{
     snapshot::Snapshot,
     spill::{Spilled, Spills},
 };
+
+/// Shared keys up to which a commit tries one round. If that fails, their locks are checked a second time.
+const MAX_EARLY_PROOFS: usize = 64;
 
 /// What bounds a commit timestamp from below.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,8 +118,10 @@ pub struct LockPlace(usize);
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
-    /// Of a handle that does not see all of the transaction's writes.
-    pub(crate) view: Option<Mark>,
+    /// Where the handle's statement began.
+    pub(crate) statement: Option<Mark>,
+    /// It also reads what was written since.
+    pub(crate) reads_newest: bool,
     /// Counts the reads and row locks of this handle.
     pub(crate) trips: Option<RoundTrips>,
 }
@@ -170,7 +175,7 @@ impl State {
     }
 
     /// The same for a range, in the order of keys.
-    fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, Own)> {
+    pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, Own)> {
         let here = self.buffer.range(range, generation);
         match self.spilled.as_ref().and_then(Spilled::leaving) {
             None => here.collect(),
@@ -180,6 +185,17 @@ impl State {
                 all.into_iter().collect()
             }
         }
+    }
+
+    /// The generation of the key's last change and the value that it has left, unless the stores have it alone.
+    pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
+        self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
+    }
+
+    /// Whether [`State::own_in`] would find a write.
+    fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
+        let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(Spilled::leaving));
+        buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
     /// Rows were read under locks that are given up.
@@ -235,7 +251,7 @@ impl Txn {
             twin,
             _in_use: in_use,
         });
-        Txn { inner, snapshot: Snapshot::at(start_ts), view: None, trips: None }
+        Txn { inner, snapshot: Snapshot::at(start_ts), statement: None, reads_newest: true, trips: None }
     }
 
     /// The same new transaction with an older snapshot.
@@ -271,6 +287,11 @@ impl Txn {
     /// Whether it reads at a timestamp of the past, and cannot write.
     pub fn is_historical(&self) -> bool {
         self.inner.read_only
+    }
+
+    /// Whether it records its reads, to validate them at its commit.
+    pub fn is_serializable(&self) -> bool {
+        self.inner.state.lock().reads.is_some()
     }
 
     /// Whether it is serializable and has read `key`, or a range with it.
@@ -409,6 +430,9 @@ impl Txn {
             true => Vec::new(),
             false => self.asking().read_many(ask, self.at(self.read_ts().await?)).await?,
         };
+        if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
+            return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());
+        }
         let stored =
             |key: &Bytes| found.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|at| found[at].value.clone());
         let value = |(key, own)| match own {
@@ -424,7 +448,7 @@ impl Txn {
         let (own, recorded, mark, conflict) = {
             let state = self.inner.state.lock();
             let own = state.own_in(&options.range, self.generation());
-            let mark = self.view.clone().unwrap_or_else(|| state.buffer.mark());
+            let mark = self.view().cloned().unwrap_or_else(|| state.buffer.mark());
             (own, state.reads.is_some(), mark, self.key_with_two_versions(&state, &options.range))
         };
         let reader = recorded.then(|| self.inner.clone());
@@ -444,13 +468,13 @@ impl Txn {
     /// Whether writes of this transaction to `range` are held here: then a pushed-down scan would not see them, and the
     /// caller scans plainly. Those that were spilled the stores see.
     pub fn has_writes_in(&self, range: &KeyRange) -> bool {
-        !self.inner.state.lock().own_in(range, self.generation()).is_empty()
+        self.inner.state.lock().has_own_in(range, self.generation())
     }
 
     /// Whether this transaction has written to `range`, here or to the stores; also when it has since taken that back from them.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
-        !state.own_in(range, NEWEST).is_empty() || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
+        state.has_own_in(range, NEWEST) || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
     }
 
     /// Sets a key.
@@ -469,6 +493,23 @@ impl Txn {
         self.write(|buffer| buffer.delete(key.into()))
     }
 
+    /// Sets a key that is only ever written together with another key, as an index entry is with its row. That key's lock and
+    /// conflict check cover it: it needs no lock, and a version from before the commit is no conflict.
+    pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
+        self.write(|buffer| buffer.set_covered(key, Some(value)))
+    }
+
+    /// Removes such a key; see [`Txn::put_covered`].
+    pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
+        self.write(|buffer| buffer.set_covered(key, None))
+    }
+
+    /// Removes a key whose row the caller writes under `new_key` afterwards. Transactions that wait for the row follow it there
+    /// ([`Txn::follow_row`]). Without a new key they learn only that it has moved.
+    pub fn delete_moved(&self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
+        self.write(|buffer| buffer.delete_moved(key, new_key))
+    }
+
     /// Makes this transaction conflict with writers of the key, without changing it.
     pub fn lock(&self, key: impl Into<Bytes>) -> Result<(), Error> {
         self.write(|buffer| buffer.lock(key.into()))
@@ -482,6 +523,7 @@ impl Txn {
         if state.ended {
             return Err(Error::Aborted);
         }
+        state.buffer.attribute(self.statement.as_ref());
         change(&mut state.buffer)
     }
 
@@ -590,12 +632,14 @@ impl Txn {
         if locks.is_empty() && guarded.is_empty() {
             return match mutations.is_empty() {
                 true => Ok(self.inner.start_ts),
-                false => self.commit_writes(mutations, Vec::new(), (spans, Timestamp::ZERO), options).await,
+                false => self.commit_writes(mutations, (Vec::new(), false), (spans, Timestamp::ZERO), options).await,
             };
         }
         // Dropped before its end, or failed: what is locked is given up all the same.
         let mut ending = Ending { txn: self, locks };
         let (mutations, proven) = ending.sort(mutations, &guarded);
+        // The locks of foreign-key checks.
+        let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
         let reads = (spans, ending.locks.newest());
         let client = &self.inner.client;
         if mutations.is_empty() {
@@ -603,12 +647,12 @@ impl Txn {
             ending.release().await;
             return Ok(self.inner.start_ts);
         }
-        let committed = self.commit_writes(mutations, proven.clone(), reads, options).await;
+        let committed = self.commit_writes(mutations, (proven.clone(), shares_keys), reads, options).await;
         if committed.is_ok() {
             // Where something was written the store has given the lock up by itself, or is about to.
             ending.locks.retain(&proven);
-            // The locks of foreign-key checks are not worth a round trip.
-            if proven.iter().any(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_some()) {
+            // Nobody waits for the release of shared keys: that is not worth a round trip.
+            if !shares_keys {
                 ending.release().await;
             }
         }
@@ -617,8 +661,8 @@ impl Txn {
 
     async fn commit_writes(
         &self,
-        mutations: Vec<Mutation>,
-        proven: Vec<Proof>,
+        mut mutations: Vec<Mutation>,
+        (proven, shares_keys): (Vec<Proof>, bool),
         (mut reads, newest): (ReadSpans, Timestamp),
         options: CommitOptions,
     ) -> Result<Timestamp, Error> {
@@ -626,7 +670,8 @@ impl Txn {
         // As the snapshot has it, and not only as it was when it was locked.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= start_ts.0;
         mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
-        let renewed = self.inner.renewed.load(Ordering::Relaxed);
+        // A guarded write comes behind all who have shared its key before it was locked.
+        let renewed = self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
         // A timestamp that a leader chooses is at most one above those that PD has issued, so that whoever begins afterwards
         // reads what was committed. Above a version that is younger than this transaction that takes a new one from PD.
         let followed = newest > start_ts;
@@ -638,10 +683,29 @@ impl Txn {
         let fresh = (floor > start_ts && floor > newest).then_some(floor);
         let reads = Reads { spans: reads.take(), snapshot: self.first_snapshot(), fresh, newest };
         let floor = floor.max(newest);
+        buffer::cover_up_to(&mut mutations, floor);
         let ttl = self.ttl();
         let max_commit_ts = options.max_commit_ts;
+        let only_above_floor =
+            shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
+        // Every lock was granted after `start_ts` was issued. Of a later floor the stores have to say so.
+        if only_above_floor && floor > start_ts {
+            Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
+        }
         let spilled = false;
-        let job = CommitJob { client, start_ts, floor, max_commit_ts, ttl, mutations, proven, reads, known, spilled };
+        let job = CommitJob {
+            client,
+            start_ts,
+            floor,
+            max_commit_ts,
+            ttl,
+            mutations,
+            proven,
+            only_above_floor,
+            reads,
+            known,
+            spilled,
+        };
         Box::pin(commit::run(job)).await
     }
 
@@ -698,7 +762,8 @@ impl Ending<'_> {
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Says in each write what its transaction saw of the row; and names the rows that are locked and not written, or guarded.
+    /// Says in each write what its transaction saw of the row; and names the rows that are locked and not written. The prewrite of a
+    /// guarded row looks at its lock itself, under the latch that the next owner needs to read the row.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<Proof>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
@@ -706,12 +771,17 @@ impl Ending<'_> {
                 // Zero would say "since the transaction began"; no version is as old as one.
                 mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
             }
+            if guarded.contains(&mutation.key) {
+                let place = self.locks.proof(&mutation.key).place;
+                mutation.guard = Some(
+                    place
+                        .map(|place| RowLockPlace { region_id: place.region.0, term: place.term.0 })
+                        .unwrap_or_default(),
+                );
+            }
         }
         let written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();
-        let guarded = guarded.iter().filter(|key| written(key)).cloned();
-        let unwritten = self.locks.locked().filter(|key| !written(key)).cloned();
-        let proven: BTreeSet<Bytes> = unwritten.chain(guarded).collect();
-        let proofs = proven.iter().map(|key| self.locks.proof(key)).collect();
+        let proofs = self.locks.locked().filter(|key| !written(key)).map(|key| self.locks.proof(key)).collect();
         (mutations, proofs)
     }
 }

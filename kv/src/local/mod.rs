@@ -442,6 +442,10 @@ mod row_locks;
 #[cfg(test)]
 mod serializable;
 #[cfg(test)]
+mod shared_keys;
+#[cfg(test)]
 mod spill;
+#[cfg(test)]
+mod statements;
 #[cfg(test)]
 mod tests;

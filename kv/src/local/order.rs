@@ -102,3 +102,48 @@ async fn a_write_that_nobody_has_missed_keeps_its_timestamp() {
     let (ended, response) = overtaken(false, true).await;
     assert!(response.one_pc_commit_ts != 0 && response.one_pc_commit_ts < ended.0, "{response:?}");
 }
+
+#[tokio::test]
+async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
+    let local = local();
+    write(&local.client, "e", "old").await;
+    let (writer, locker) = (local.client.begin().await.unwrap(), local.client.timestamp().await.unwrap());
+    let rows = async |txn: &crate::Txn| {
+        txn.scan_spans(&[KeyRange::new("e", "h")], Default::default()).await.unwrap().remove(0).rows
+    };
+    rows(&writer).await;
+    assert!(local.service.row_cache_bytes() > 0);
+    // An older transaction commits above the read, which the cache alone has answered.
+    let reader = local.client.begin().await.unwrap();
+    let before = rows(&reader).await;
+    writer.put(b("f"), b("new")).unwrap();
+    writer.commit(CommitOptions { floor: Floor::StartTs, ..CommitOptions::default() }).await.unwrap();
+    assert_eq!((before.len(), rows(&reader).await), (1, before));
+    // A lock may be a commit, also on a key without a version.
+    let mutations = vec![Mutation { key: b("g"), ..Default::default() }];
+    let request =
+        PrewriteRequest { mutations, primary: b("g"), start_ts: locker.0, ttl_ms: 60_000, ..Default::default() };
+    call(&local, Body::Prewrite(request)).await;
+    for reverse in [false, true] {
+        let (spans, read_ts) = (vec![(&KeyRange::new("g", "h")).into()], reader.start_ts().0);
+        let request = wire::ScanSpansRequest { spans, read_ts, reverse, ..Default::default() };
+        let answer = call(&local, Body::ScanSpans(request)).await.body;
+        assert!(matches!(answer, Some(wire::kv_response::Body::ScanSpans(page)) if page.error.is_some()));
+    }
+}
+
+#[tokio::test]
+async fn tickets_reach_one_leader_and_end_with_their_version() {
+    let local = local();
+    let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
+    let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
+    // The deposit may have reached the former leader too.
+    local.elect_again();
+    client.deposit_tickets(earlier, version, 5).await.unwrap();
+    let none = take().await.unwrap();
+    assert_eq!(none.left, 0);
+    client.deposit_tickets(none, write(client, "e", "2").await, 5).await.unwrap();
+    assert_eq!((take().await.unwrap().left, take().await.unwrap().left), (5, 4));
+    write(client, "e", "3").await;
+    assert_eq!(take().await.unwrap().left, 0);
+}

@@ -244,8 +244,12 @@ async fn many_row_locks_are_written_down() {
     txn.commit(CommitOptions::default()).await.unwrap();
     assert_eq!(all(&local.client).await.get(&key(1)), Some(&value(2)));
     let shared = local.client.begin().await.unwrap();
-    let refused = shared.lock_rows(&rows, &lock(RowLockMode::Share, OnLocked::Wait)).await;
-    assert!(matches!(refused, Err(Error::TooLarge(_))));
+    shared.lock_rows(&rows, &lock(RowLockMode::Share, OnLocked::Wait)).await.unwrap();
+    assert!(local.client.row_locks().await.unwrap().len() <= 4);
+    let (writer, briefly) = (local.client.begin().await.unwrap(), OnLocked::WaitFor(Duration::from_millis(50)));
+    assert_eq!(writer.lock_rows(&rows, &lock(RowLockMode::Update, briefly)).await, Err(Error::LockTimeout));
+    writer.rollback();
+    shared.commit(CommitOptions::default()).await.unwrap();
 }
 
 /// Holds every commit back until it is opened.

@@ -6,15 +6,19 @@
 //! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key) each
 //! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ number of earlier writes u32 ‖
 //!           (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
+//! row end   the same with 20 added, and right before the value what `row_end.rs` draws
 //! rollback  01 ‖ 03
 //! ```
 //!
 //! The value stands last, so that commit can move it: the version record is a header of its own ‖ this suffix.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use proto::{Timestamp, wire::LockRecord};
+use proto::{
+    Timestamp,
+    wire::{LockRecord, RowEnd},
+};
 
-use super::{Fault, spilled::Spilled};
+use super::{Fault, row_end, spilled::Spilled};
 
 /// The format's version, first byte of every record.
 const FORMAT: u8 = 1;
@@ -67,6 +71,8 @@ pub struct Lock {
     pub secondaries: Option<Vec<Bytes>>,
     /// Of a transaction that has spilled.
     pub spilled: Option<Spilled>,
+    /// How the key's earlier row has left it, where `kind` does not tell.
+    pub row_end: Option<Box<RowEnd>>,
 }
 
 /// What stands under a key of the `lock` column family.
@@ -84,7 +90,8 @@ impl Lock {
         let mut out = BytesMut::with_capacity(self.value_offset() as usize + self.value.len());
         let how = if self.secondaries.is_some() { ASYNC } else { 0 };
         let spilled = if self.spilled.is_some() { SPILLED } else { 0 };
-        out.put_slice(&[FORMAT, self.kind as u8 | how | spilled]);
+        let ended = if self.row_end.is_some() { row_end::FLAG } else { 0 };
+        out.put_slice(&[FORMAT, self.kind as u8 | how | spilled | ended]);
         out.put_u64(self.start_ts.0);
         out.put_u64(self.ttl_ms);
         out.put_u64(self.min_commit_ts.0);
@@ -100,6 +107,9 @@ impl Lock {
         if let Some(spilled) = &self.spilled {
             spilled.encode(&mut out);
         }
+        if let Some(end) = &self.row_end {
+            row_end::encode(end, &mut out);
+        }
         out.put_slice(&self.value);
         out.freeze()
     }
@@ -108,7 +118,8 @@ impl Lock {
     pub fn value_offset(&self) -> u64 {
         let listed = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
         let spilled = self.spilled.as_ref().map_or(0, Spilled::encoded_len);
-        (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled) as u64
+        let ended = self.row_end.as_deref().map_or(0, row_end::encoded_len);
+        (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled + ended) as u64
     }
 
     /// As others are told of it.
@@ -163,8 +174,8 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         return None;
     }
     let kind = record.get_u8();
-    let (is_async, is_spilled) = (kind & ASYNC != 0, kind & SPILLED != 0);
-    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED))?;
+    let (is_async, is_spilled, has_end) = (kind & ASYNC != 0, kind & SPILLED != 0, kind & row_end::FLAG != 0);
+    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | row_end::FLAG))?;
     let (start_ts, ttl_ms, min_commit_ts) =
         (Timestamp(record.get_u64()), record.get_u64(), Timestamp(record.get_u64()));
     let primary = take_key(&mut record)?;
@@ -176,8 +187,9 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         false => None,
     };
     let spilled = if is_spilled { Some(Spilled::decode(&mut record)?) } else { None };
+    let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
     let value = Bytes::copy_from_slice(record);
-    Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled })
+    Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end })
 }
 
 fn take_key(record: &mut &[u8]) -> Option<Bytes> {
@@ -198,6 +210,7 @@ mod tests {
         #[test]
         fn a_lock_survives_storage_and_its_value_is_a_suffix(
             kind in 0u8..3,
+            end in any::<Option<(bool, Vec<u8>, u64)>>(),
             numbers in any::<[u64; 3]>(),
             primary in proptest::collection::vec(any::<u8>(), 0..20),
             value in proptest::collection::vec(any::<u8>(), 0..20),
@@ -222,6 +235,7 @@ mod tests {
                 value: value.into(),
                 secondaries,
                 spilled,
+                row_end: end.map(|(moved, key, generation)| Box::new(RowEnd { moved, new_key: key.into(), generation })),
             };
             let record = lock.encode();
             prop_assert_eq!(&record[lock.value_offset() as usize..], &lock.value[..]);

@@ -20,6 +20,7 @@ pub mod lock;
 #[cfg(test)]
 mod property;
 pub mod reader;
+mod row_end;
 pub mod scan;
 pub mod spilled;
 pub mod version;

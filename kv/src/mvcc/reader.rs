@@ -3,7 +3,10 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
+use proto::{
+    Cf, KeyRange, Timestamp,
+    wire::{LockRecord, RowEnd},
+};
 use raftstore::engine::Snapshot;
 
 use crate::codec;
@@ -172,6 +175,18 @@ impl<'a> Reader<'a> {
             version.kind == WriteKind::Lock
         })?;
         Ok((newest, value))
+    }
+
+    /// When and how the row that the key had at `ts` has left it.
+    pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, Fault> {
+        let mut oldest = None;
+        self.versions(key, Timestamp::MAX, ts.next(), |commit_ts, version| {
+            if let Some(end) = version.row_end() {
+                oldest = Some((commit_ts, end));
+            }
+            true
+        })?;
+        Ok(oldest)
     }
 
     /// Whether the key has a value now.

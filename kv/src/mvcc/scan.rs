@@ -23,7 +23,7 @@ use super::{
     lock::{self, LockCfRecord, WriteKind},
     reader::Met,
     spilled::OwnWrite,
-    version::{self, Version},
+    version::Version,
 };
 
 /// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
@@ -78,6 +78,9 @@ pub fn scan_page(
     // The key that was dealt with last.
     let mut last = Vec::new();
     loop {
+        if !locks.stands && locks.visited < MAX_VISITED {
+            window.hand_out(spec, (&mut rows, &mut bytes), &mut row)?;
+        }
         let key = window.key();
         let own = match locks.up_to(key)? {
             Some(Ahead::Blocked(lock)) => {
@@ -160,7 +163,9 @@ impl Window {
                 self.bytes.extend_from_slice(value);
                 self.rows.push((key_end, self.bytes.len()));
             }
-            self.last.clone_from(&versions.key);
+            if versions.spec.reverse {
+                self.last.clone_from(&versions.key);
+            }
             versions.advance()?;
             if self.rows.len() as u64 >= rows || self.bytes.len() as u64 >= bytes || versions.visited >= MAX_VISITED {
                 break;
@@ -194,6 +199,27 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
+    /// Hands out rows that have no lock among them, and adds them to the page's counts. It leaves the last row of the window and
+    /// of the page to the caller, who needs that key to resume.
+    fn hand_out(
+        &mut self,
+        spec: ScanSpec,
+        (rows, bytes): (&mut u64, &mut u64),
+        mut row: impl FnMut(&[u8], &[u8]) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        while self.at + 1 < self.rows.len() && *rows + 1 < spec.limit {
+            let (start, (key_end, end)) = (self.start(), self.rows[self.at]);
+            let total = *bytes + (end - start) as u64;
+            if total >= spec.max_bytes {
+                break;
+            }
+            row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
+            (*rows, *bytes) = (*rows + 1, total);
+            self.step();
+        }
+        Ok(())
+    }
+
     fn step(&mut self) {
         self.at += 1;
     }
@@ -210,6 +236,8 @@ struct Versions<'a> {
     /// There is one.
     found: bool,
     visible: bool,
+    /// Where the value begins in the record that was decoded last.
+    value_start: usize,
     /// Backwards the visible value is met before it is known to be the one.
     copy: Vec<u8>,
     seek_to: Vec<u8>,
@@ -222,7 +250,8 @@ impl<'a> Versions<'a> {
         let stands = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
-        let mut versions = Versions { cursor, spec, stands, key, found, visible, copy, seek_to, visited };
+        let mut versions =
+            Versions { cursor, spec, stands, key, found, visible, value_start: 0, copy, seek_to, visited };
         versions.advance()?;
         Ok(versions)
     }
@@ -233,13 +262,16 @@ impl<'a> Versions<'a> {
             (false, _) => None,
             (true, true) => Some(&self.copy),
             // The record was decoded when it was found.
-            (true, false) => Some(&self.cursor.value()[version::HEADER_LEN..]),
+            (true, false) => Some(&self.cursor.value()[self.value_start..]),
         }
     }
 
     /// To the next user key in the scan's direction, if there is one.
     fn advance(&mut self) -> Result<(), Fault> {
-        self.visible = false;
+        // Forwards the cursor is known to stand on the visible version.
+        if std::mem::take(&mut self.visible) && !self.spec.reverse {
+            self.step()?;
+        }
         self.found = if self.spec.reverse { self.advance_back()? } else { self.advance_forward()? };
         Ok(())
     }
@@ -341,7 +373,7 @@ impl<'a> Versions<'a> {
     fn take_value(&mut self) -> Result<(), Fault> {
         self.visible = true;
         self.copy.clear();
-        self.copy.extend_from_slice(&self.cursor.value()[version::HEADER_LEN..]);
+        self.copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
         Ok(())
     }
 
@@ -369,8 +401,11 @@ impl<'a> Versions<'a> {
         }
     }
 
-    fn kind(&self) -> Result<WriteKind, Fault> {
-        Ok(Version::decode(&self.key, self.cursor.value())?.kind)
+    fn kind(&mut self) -> Result<WriteKind, Fault> {
+        let record = self.cursor.value();
+        let version = Version::decode(&self.key, record)?;
+        self.value_start = record.len() - version.value.len();
+        Ok(version.kind)
     }
 
     fn seek_visible(&mut self) -> Result<(), Fault> {
@@ -391,11 +426,6 @@ impl<'a> Versions<'a> {
         self.stands = self.cursor.prev()?;
         Ok(())
     }
-}
-
-/// The first key behind `key`.
-fn successor(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 /// Walks the locks of a range beside the versions.
@@ -462,7 +492,9 @@ impl<'a> Locks<'a> {
             self.visited += 1;
             let bound = ahead.is_none() && self.visited >= MAX_VISITED;
             // The next page begins with this key: a row may stand there.
-            let bound = bound.then(|| if self.spec.reverse { successor(at) } else { Bytes::copy_from_slice(at) });
+            let bound = bound.then(|| {
+                if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
+            });
             self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             if let Some(ahead) = ahead.or(bound.map(Ahead::Bound)) {
                 return Ok(Some(ahead));
@@ -501,6 +533,7 @@ mod tests {
     use raftstore::engine::{Engine, EngineError, WriteBatch, WriteOp, memory::MemoryEngine};
 
     use super::*;
+    use crate::mvcc::version;
 
     /// Notes where locks are looked for.
     struct Spied {

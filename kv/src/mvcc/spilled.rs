@@ -127,7 +127,8 @@ impl Lock {
         earlier.retain(|earlier| earlier.generation <= keep);
         let top = earlier.pop().unwrap_or(Earlier { generation: 0, kind: WriteKind::Lock, value: Bytes::new() });
         let spilled = Spilled { spill, generation: top.generation, earlier };
-        Some(Lock { kind: top.kind, value: top.value, spilled: Some(spilled), ..self.clone() })
+        let row_end = self.row_end.clone().filter(|end| end.generation <= keep);
+        Some(Lock { row_end, kind: top.kind, value: top.value, spilled: Some(spilled), ..self.clone() })
     }
 }
 
@@ -172,6 +173,7 @@ mod tests {
             primary: Bytes::from_static(b"a"),
             value: Bytes::new(),
             secondaries: None,
+            row_end: None,
             spilled: Some(spilled),
         };
         let seen = [1, 2, 3, 4, 5].map(|generation| lock.own(generation));

@@ -2,15 +2,16 @@
 //!
 //! ```text
 //! version   01 ‖ kind u8 ‖ start_ts u64 BE ‖ value          kind 00 put, 01 delete, 02 no change
+//! row end   the same with 20 added to the kind, and before the value what `row_end.rs` draws
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
-use proto::Timestamp;
+use proto::{Timestamp, wire::RowEnd};
 
-use super::{Fault, lock::WriteKind};
+use super::{Fault, lock::WriteKind, row_end};
 
 const FORMAT: u8 = 1;
-/// Everything before the value.
+/// Everything before the value, without a row end.
 pub const HEADER_LEN: usize = 2 + 8;
 
 /// A version as it stands in the engine, borrowed.
@@ -22,32 +23,44 @@ pub struct Version<'a> {
     pub start_ts: Timestamp,
     /// Of a put.
     pub value: &'a [u8],
+    /// Encoded; empty: none.
+    row_end: &'a [u8],
 }
 
 impl<'a> Version<'a> {
     /// Reads the record that stands under `key`.
+    #[inline]
     pub fn decode(key: &[u8], record: &'a [u8]) -> Result<Self, Fault> {
         let parse = || {
-            let (header, value) = record.split_first_chunk::<HEADER_LEN>()?;
+            let (header, mut value) = record.split_first_chunk::<HEADER_LEN>()?;
             let (&[format, kind], ts) = header.split_first_chunk::<2>()?;
             let start_ts = Timestamp(u64::from_be_bytes(ts.try_into().ok()?));
-            let kind = WriteKind::from_byte(kind).filter(|_| format == FORMAT)?;
-            Some(Version { kind, start_ts, value })
+            let row_end = if kind & row_end::FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
+            let kind = WriteKind::from_byte(kind & !row_end::FLAG).filter(|_| format == FORMAT)?;
+            Some(Version { kind, start_ts, value, row_end })
         };
         parse().ok_or_else(|| Fault::corrupt(key, "version record does not decode"))
     }
+
+    /// How the key's earlier row has left it; `None` when this version updates or keeps that row.
+    pub fn row_end(&self) -> Option<Box<RowEnd>> {
+        row_end::decode(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
+    }
 }
 
-/// The record without its value: what commit puts before the value it moves.
-pub fn header(kind: WriteKind, start_ts: Timestamp) -> Bytes {
-    record(kind, start_ts, &[])
-}
-
-/// The whole record.
+/// A record without a row end.
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(HEADER_LEN + value.len());
-    out.put_slice(&[FORMAT, kind as u8]);
+    record_with_end(kind, start_ts, None, value)
+}
+
+/// The whole record. Without a value it is what commit puts before the value that it moves.
+pub fn record_with_end(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, value: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + value.len());
+    out.put_slice(&[FORMAT, kind as u8 | end.map_or(0, |_| row_end::FLAG)]);
     out.put_u64(start_ts.0);
+    if let Some(end) = end {
+        row_end::encode(end, &mut out);
+    }
     out.put_slice(value);
     out.freeze()
 }
@@ -60,7 +73,7 @@ mod tests {
     fn a_version_survives_storage_and_bad_ones_are_refused() {
         let stored = record(WriteKind::Put, Timestamp(7), b"value");
         let version = Version::decode(b"k", &stored).unwrap();
-        assert_eq!(version, Version { kind: WriteKind::Put, start_ts: Timestamp(7), value: b"value" });
+        assert_eq!(version, Version { kind: WriteKind::Put, start_ts: Timestamp(7), value: b"value", row_end: &[] });
         for bad in [&b""[..], b"\x01", b"\x02\0........", b"\x01\x09........", b"\x01\0......."] {
             assert!(Version::decode(b"k", bad).is_err());
         }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of PostgreSQL's buffer pool does.
-//! A read that misses fills the segment that begins at its key. Writes go through: the engine reports each batch.
+//! A read that misses fills a segment around its key. Writes go through: the engine reports each batch.
 //!
 //! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from a batch that is being written.
 //!
@@ -15,7 +15,7 @@
 //! - A fill opens a watch before it takes its snapshot. A segment with a write during the watch is not kept.
 //! - A write that a segment can't follow drops the segment.
 //!
-//! Follower reads, reverse scans and pushed-down scans do not use the cache.
+//! Follower reads and pushed-down scans do not use the cache.
 
 mod segment;
 #[cfg(test)]
@@ -41,6 +41,8 @@ use crate::{
 
 /// A larger value ends a segment. Its copy would cost more than the seek that it saves.
 pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
+/// A page of more rows fills no segment, so one large scan does not displace what is read often.
+pub const SHORT_SCAN_ROWS: u64 = 1024;
 /// A full cache fills a segment for one of so many misses. Data that is far larger than the cache then costs little more than without a cache.
 const MISSES_FOR_A_FILL: u64 = 32;
 
@@ -59,22 +61,17 @@ impl Default for RowCacheLimits {
     }
 }
 
-/// What the cache says about one key of a scan.
+/// Why a scan of the cache has stopped.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Visible {
-    /// The value at the read's timestamp.
-    Value(Bytes),
-    /// The key has a lock or a newer version: the row store must answer.
-    Unknown,
-}
-
-/// The first rows of a range.
-#[derive(Debug, Default)]
-pub struct Scanned {
-    /// In key order, without deleted rows.
-    pub rows: Vec<(Bytes, Visible)>,
-    /// Where the next page begins; `None` at the end of the range.
-    pub resume: Option<Bytes>,
+pub enum ScanStop {
+    /// The range has no more rows.
+    End,
+    /// The segment has ended, or a row was refused.
+    Border,
+    /// The next key has a lock or a newer version: the row store must answer for it.
+    Unknown(Bytes),
+    /// No segment holds the next keys.
+    Gap,
 }
 
 /// A fill under way.
@@ -132,29 +129,34 @@ impl RowCache {
         self.holding(key)?.latest(key)
     }
 
-    /// The rows of `range` at `ts`, up to `limit` rows or about `max_bytes`. `None` when the segments end earlier.
-    pub fn scan(&self, range: &KeyRange, ts: Timestamp, (limit, max_bytes): (u64, u64)) -> Option<Scanned> {
-        let (mut scanned, mut bytes, mut start) = (Scanned::default(), 0, &range.start);
-        loop {
-            let segment = self.holding(start)?;
-            for row in segment.rows_from(start) {
-                if !range.end.is_empty() && *row.key() >= *range.end {
-                    return Some(scanned);
-                }
-                if scanned.rows.len() as u64 >= limit || bytes >= max_bytes {
-                    return Some(Scanned { resume: Some(row.shared_key()), ..scanned });
-                }
-                bytes += row.bytes() as u64;
-                scanned.rows.extend(row.visible(ts).map(|visible| (row.shared_key(), visible)));
-            }
-            start = &segment.range.end;
-            if start.is_empty() || (!range.end.is_empty() && *start >= range.end) {
-                return Some(scanned);
-            }
-            if scanned.rows.len() as u64 >= limit {
-                return Some(Scanned { resume: Some(start.clone()), ..scanned });
-            }
-        }
+    /// Offers the rows at `ts` to `accept`, from the start of `rest` (in reverse from its end) until one is refused.
+    /// Unless the range ends, `rest` shrinks by what was read. Reads one segment only, because writers wait meanwhile.
+    pub fn scan(
+        &self,
+        rest: &mut KeyRange,
+        ts: Timestamp,
+        reverse: bool,
+        accept: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> ScanStop {
+        let segment = if reverse { self.reaching(&rest.end) } else { self.holding(&rest.start) };
+        segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, ts, reverse, accept))
+    }
+
+    /// The segment that holds the keys just below `end`, which is empty for the end of all keys.
+    fn reaching(&self, end: &[u8]) -> Option<&Segment> {
+        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
+        let (_, segment) = self.segments.range::<[u8], _>((Bound::Unbounded, upper)).next_back()?;
+        segment.reaches(end).then_some(segment)
+    }
+
+    /// The keys between `key` and the segment before it, if there are any.
+    pub fn gap_before(&self, key: &Bytes) -> Option<KeyRange> {
+        let start = match self.segments.range::<[u8], _>(up_to(key)).next_back() {
+            Some((_, segment)) if segment.is_before_end(key) => return None,
+            Some((_, segment)) => segment.range.end.clone(),
+            None => Bytes::new(),
+        };
+        (start < *key).then(|| KeyRange::new(start, key.clone()))
     }
 
     /// The first key from `first` to `last` that no segment holds, if a segment is to be filled from there. Counts a miss.

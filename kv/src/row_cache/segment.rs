@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp};
 use raftstore::engine::Snapshot;
 
-use super::{LARGEST_VALUE_BYTES, Visible};
+use super::{LARGEST_VALUE_BYTES, ScanStop};
 use crate::{
     codec,
     mvcc::{
@@ -23,36 +23,52 @@ const LOCKS_VISITED: usize = 1024;
 /// Memory of a segment beside its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
-/// The newest state of one key.
-pub(super) struct Row {
-    /// The key, then the value.
-    record: Bytes,
+/// The newest state of one key. It is small, because an index entry has fewer bytes than this.
+#[derive(Clone, Copy, Default)]
+struct Row {
+    /// Of the newest version; zero without one.
+    commit_ts: Timestamp,
+    start_ts: Timestamp,
+    /// Where the key, and behind it the value, stand in [`Segment::records`].
+    offset: u32,
     key_len: u32,
+    /// At most [`LARGEST_VALUE_BYTES`].
+    value_len: u16,
     /// `None` for a key that only has a lock, or had one.
-    newest: Option<Newest>,
+    kind: Option<WriteKind>,
     has_value: bool,
     is_locked: bool,
-    /// The record has an allocation of its own. The other records share the fill's allocation.
-    is_apart: bool,
 }
 
+const _: () = assert!(size_of::<Row>() == 32 && LARGEST_VALUE_BYTES <= u16::MAX as usize);
+
 impl Row {
-    pub(super) fn key(&self) -> &[u8] {
-        &self.record[..self.key_len as usize]
+    fn key<'a>(&self, records: &'a [u8]) -> &'a [u8] {
+        &records[self.offset as usize..][..self.key_len as usize]
     }
-    pub(super) fn shared_key(&self) -> Bytes {
-        self.record.slice(..self.key_len as usize)
+
+    fn value<'a>(&self, records: &'a [u8]) -> Option<&'a [u8]> {
+        self.has_value.then(|| &records[self.value_offset()..][..self.value_len.into()])
     }
-    pub(super) fn bytes(&self) -> usize {
-        self.record.len()
+
+    fn value_offset(&self) -> usize {
+        self.offset as usize + self.key_len as usize
     }
-    fn value(&self) -> Option<Bytes> {
-        self.has_value.then(|| self.record.slice(self.key_len as usize..))
+
+    fn bytes(&self) -> usize {
+        self.key_len as usize + usize::from(self.value_len)
     }
-    /// `None`: a read at `ts` finds no row.
-    pub(super) fn visible(&self, ts: Timestamp) -> Option<Visible> {
-        let is_unknown = self.is_locked || self.newest.is_some_and(|newest| newest.commit_ts > ts);
-        if is_unknown { Some(Visible::Unknown) } else { self.value().map(Visible::Value) }
+
+    fn newest(&self) -> Option<Newest> {
+        self.kind.map(|kind| Newest { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
+    }
+
+    /// The same row with a new record, which is appended to `records`.
+    fn with_record(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
+        let (offset, has_value, value) = (records.len() as u32, value.is_some(), value.unwrap_or_default());
+        records.extend_from_slice(key);
+        records.extend_from_slice(value);
+        Row { offset, key_len: key.len() as u32, value_len: value.len() as u16, has_value, ..self }
     }
 }
 
@@ -69,18 +85,37 @@ pub struct Segment {
     heads: Vec<u32>,
     /// Length of the prefix that all keys of the range share.
     shared: usize,
-    record_bytes: usize,
+    /// Keys and values. Replaced ones stay until the buffer is full.
+    records: Vec<u8>,
     was_used: AtomicBool,
 }
 
 impl Segment {
+    /// Where a segment starts that is about half full at the end of `gap`. Segments that began at the missed key would need
+    /// several misses to close one small gap.
+    pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, Fault> {
+        let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
+        let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
+        while stands {
+            (records, bytes) = (records + 1, bytes + cursor.key().len() + cursor.value().len());
+            let fits =
+                records <= most_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
+            match codec::split_versioned(cursor.key()) {
+                Some((key, _)) if fits && gap.contains(key) => key.clone_into(&mut start),
+                _ => return Ok(start.into()),
+            }
+            stands = cursor.prev()?;
+        }
+        Ok(gap.start.clone())
+    }
+
     /// Reads up to `most_rows` keys at the start of `range`. `None` when the first value is too large.
     pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, Fault> {
         // The end may lie between a key and its versions, where a scan has begun the next segment.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
-        let (mut records, mut found, mut stands) = (Vec::new(), Vec::new(), cursor.seek_to_first()?);
+        let (mut records, mut rows, mut stands) = (Vec::new(), Vec::with_capacity(most_rows), cursor.seek_to_first()?);
         while stands {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(Fault::corrupt(cursor.key(), "too short for a versioned key"));
@@ -88,19 +123,18 @@ impl Segment {
             if !range.end.is_empty() && *key >= *range.end {
                 break;
             }
-            let Version { kind, start_ts, value } = Version::decode(key, cursor.value())?;
+            let Version { kind, start_ts, value, .. } = Version::decode(key, cursor.value())?;
             let older = if kind == WriteKind::Lock { Reader::new(snapshot).get(key, commit_ts)? } else { None };
             let value = if kind == WriteKind::Put { Some(value) } else { older.as_deref() };
             let is_large = value.is_some_and(|value| value.len() > LARGEST_VALUE_BYTES);
-            if is_large || found.len() == most_rows || records.len() >= SEGMENT_BYTES {
+            if is_large || rows.len() == most_rows || records.len() >= SEGMENT_BYTES {
                 range.end = Bytes::copy_from_slice(key);
                 break;
             }
-            let key_at = records.len()..records.len() + key.len();
-            records.extend_from_slice(key);
-            records.extend_from_slice(value.unwrap_or_default());
-            found.push((key_at.start..records.len(), key.len(), Newest { commit_ts, start_ts, kind }, value.is_some()));
-            let (key, mut steps) = (&records[key_at], 0);
+            let row =
+                Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.with_record(&mut records, key, value);
+            rows.push(row);
+            let (key, mut steps) = (row.key(&records), 0);
             while stands && codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key) {
                 steps += 1;
                 stands = if steps > STEPS_BEFORE_SEEK {
@@ -115,23 +149,19 @@ impl Segment {
         }
         let (locks, rest) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
         range.end = rest.unwrap_or(range.end);
-        let records = Bytes::from(records.into_boxed_slice());
-        let rows = found.into_iter().map(|(at, key_len, newest, has_value)| {
-            let (record, key_len, newest) = (records.slice(at), key_len as u32, Some(newest));
-            Row { record, key_len, newest, has_value, is_locked: false, is_apart: false }
-        });
-        let mut rows = Vec::from_iter(rows);
-        rows.retain(|row| range.contains(row.key()));
+        rows.retain(|row| range.contains(row.key(&records)));
+        rows.shrink_to_fit();
+        records.shrink_to_fit();
         let shared = range.start.iter().zip(&range.end).take_while(|(a, b)| a == b).count();
-        let heads = rows.iter().map(|row| head(row.key(), shared)).collect();
-        let mut segment = Segment { range, rows, heads, shared, record_bytes: records.len(), was_used: true.into() };
-        locks.iter().for_each(|lock| segment.row(&lock.key).is_locked = true);
+        let heads = rows.iter().map(|row| head(row.key(&records), shared)).collect();
+        let mut segment = Segment { range, rows, heads, shared, records, was_used: true.into() };
+        locks.iter().for_each(|lock| _ = segment.lock(&lock.key, most_rows));
         Ok(Some(segment))
     }
 
     /// Memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.record_bytes + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
+        OVERHEAD_BYTES + self.records.capacity() + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
 
     pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
@@ -148,62 +178,124 @@ impl Segment {
         let head = head(key, self.shared);
         let (first, end) =
             (self.heads.partition_point(|own| *own < head), self.heads.partition_point(|own| *own <= head));
-        self.rows[first..end].binary_search_by(|row| row.key().cmp(key)).map(|at| first + at).map_err(|at| first + at)
+        self.rows[first..end]
+            .binary_search_by(|row| row.key(&self.records).cmp(key))
+            .map(|at| first + at)
+            .map_err(|at| first + at)
     }
 
-    /// The rows from `key` on. Counts as a use.
-    pub(super) fn rows_from(&self, key: &[u8]) -> &[Row] {
+    fn note_use(&self) {
         // The load spares the cores a write to a shared cache line.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
         }
-        &self.rows[self.find(key).unwrap_or_else(|at| at)..]
+    }
+
+    /// Whether its range goes at least up to `end`, which is empty for the end of all keys.
+    pub(super) fn reaches(&self, end: &[u8]) -> bool {
+        self.range.end.is_empty() || (!end.is_empty() && *end <= *self.range.end)
+    }
+
+    /// See [`super::RowCache::scan`]. The scan begins in this segment.
+    pub(super) fn scan(
+        &self,
+        rest: &mut KeyRange,
+        ts: Timestamp,
+        reverse: bool,
+        mut accept: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> ScanStop {
+        self.note_use();
+        let place = |key: &[u8]| self.find(key).unwrap_or_else(|at| at);
+        let has_start = !reverse || rest.start >= self.range.start;
+        let first = if has_start { place(&rest.start) } else { 0 };
+        let end =
+            if !rest.end.is_empty() && self.is_before_end(&rest.end) { place(&rest.end) } else { self.rows.len() };
+        for step in first..end {
+            let at = if reverse { end - 1 - (step - first) } else { step };
+            let row = &self.rows[at];
+            let is_unknown = row.is_locked || row.commit_ts > ts;
+            if is_unknown || row.value(&self.records).is_some_and(|value| !accept(row.key(&self.records), value)) {
+                let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
+                match reverse {
+                    true if step > first => rest.end = key_of(&self.rows[at + 1]),
+                    true => {}
+                    false => rest.start = key_of(row),
+                }
+                return if is_unknown { ScanStop::Unknown(key_of(row)) } else { ScanStop::Border };
+            }
+        }
+        match reverse {
+            true if !has_start => rest.end = self.range.start.clone(),
+            false if !self.reaches(&rest.end) => rest.start = self.range.end.clone(),
+            _ => return ScanStop::End,
+        }
+        ScanStop::Border
     }
 
     pub(super) fn latest(&self, key: &[u8]) -> Option<Latest> {
-        match self.rows_from(key).first().filter(|row| row.key() == key) {
-            Some(row) => (!row.is_locked).then(|| Latest { newest: row.newest, value: row.value() }),
+        self.note_use();
+        match self.find(key).ok().map(|at| &self.rows[at]) {
+            Some(row) => (!row.is_locked)
+                .then(|| Latest { newest: row.newest(), value: row.value(&self.records).map(Bytes::copy_from_slice) }),
             None => Some(Latest::default()),
         }
     }
 
-    /// The row of a key; a new one without a version where there is none.
-    fn row(&mut self, key: &[u8]) -> &mut Row {
-        let at = self.find(key).unwrap_or_else(|at| {
-            let (record, key_len) = (Bytes::copy_from_slice(key), key.len() as u32);
-            self.record_bytes += record.len();
+    /// The position of a key's row; of a new one without a version where there is none.
+    fn row(&mut self, key: &[u8]) -> usize {
+        self.find(key).unwrap_or_else(|at| {
+            self.reserve(key.len());
             self.heads.insert(at, head(key, self.shared));
-            self.rows
-                .insert(at, Row { record, key_len, newest: None, has_value: false, is_locked: false, is_apart: true });
+            self.rows.insert(at, Row::default().with_record(&mut self.records, key, None));
             at
-        });
-        &mut self.rows[at]
+        })
+    }
+
+    /// Makes room for `bytes` more. A full buffer is copied without its replaced records, and with a quarter to spare.
+    fn reserve(&mut self, bytes: usize) {
+        if self.records.len() + bytes <= self.records.capacity() {
+            return;
+        }
+        let needed = bytes + self.rows.iter().map(Row::bytes).sum::<usize>();
+        let old = std::mem::replace(&mut self.records, Vec::with_capacity(needed + needed / 4));
+        for row in &mut self.rows {
+            *row = row.with_record(&mut self.records, row.key(&old), row.value(&old));
+        }
     }
 
     /// Follows a new version. Like the next three, returns false when the segment must be dropped.
     pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8], most_rows: usize) -> bool {
-        let Ok(Version { kind, start_ts, value }) = Version::decode(key, record) else { return false };
-        let row = self.row(key);
-        if value.len() > LARGEST_VALUE_BYTES || row.newest.is_some_and(|newest| newest.commit_ts > commit_ts) {
+        let Ok(Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
+        let at = self.row(key);
+        let mut row = self.rows[at];
+        if value.len() > LARGEST_VALUE_BYTES || row.commit_ts > commit_ts {
             return false;
         }
-        row.newest = Some(Newest { commit_ts, start_ts, kind });
-        if kind != WriteKind::Lock {
-            let freed = if row.is_apart { row.record.len() } else { 0 };
-            (row.record, row.has_value, row.is_apart) = ([key, value].concat().into(), kind == WriteKind::Put, true);
-            self.record_bytes = self.record_bytes + key.len() + value.len() - freed;
+        match kind {
+            WriteKind::Lock => {}
+            WriteKind::Delete => row.has_value = false,
+            WriteKind::Put if value.len() <= row.value_len.into() => {
+                self.records[row.value_offset()..][..value.len()].copy_from_slice(value);
+                (row.value_len, row.has_value) = (value.len() as u16, true);
+            }
+            WriteKind::Put => {
+                self.reserve(key.len() + value.len());
+                row = row.with_record(&mut self.records, key, Some(value));
+            }
         }
+        self.rows[at] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
         self.rows.len() <= 2 * most_rows
     }
 
     /// Whether the segment stays true without a version. Garbage collection keeps the version that gives a row its value.
     pub(super) fn outlives(&self, key: &[u8], commit_ts: Timestamp) -> bool {
-        let newest = self.find(key).ok().and_then(|at| self.rows[at].newest);
+        let newest = self.find(key).ok().and_then(|at| self.rows[at].newest());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }
 
     pub(super) fn lock(&mut self, key: &[u8], most_rows: usize) -> bool {
-        self.row(key).is_locked = true;
+        let at = self.row(key);
+        self.rows[at].is_locked = true;
         self.rows.len() <= 2 * most_rows
     }
 

@@ -44,7 +44,7 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
     let versioned = |number, ts| codec::versioned(&key(number), Timestamp(ts));
     match *step {
         Step::Version(number, kind) => {
-            let value = if kind == WriteKind::Put { now.to_be_bytes().to_vec() } else { Vec::new() };
+            let value = if kind == WriteKind::Put { now.to_be_bytes().repeat(now as usize % 3) } else { Vec::new() };
             vec![WriteOp::Put(Cf::Data, versioned(number, now), version::record(kind, Timestamp(now - 1), &value))]
         }
         Step::Lock(number) => {
@@ -57,6 +57,7 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
                 primary,
                 value,
                 secondaries: None,
+                row_end: None,
                 spilled: None,
             };
             vec![WriteOp::Put(Cf::Lock, key(number), lock.encode())]
@@ -73,12 +74,16 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
         let stored = Latest { newest: reader.newest(&key).unwrap(), value: reader.get(&key, Timestamp::MAX).unwrap() };
         assert_eq!(cache.latest(&key), reader.lock(&key).unwrap().is_none().then_some(stored), "{key:?}");
         let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
-        let Some(Scanned { rows, resume }) = cache.scan(&range, ts, (3, u64::MAX)) else { continue };
-        let covered = KeyRange::new(key, resume.unwrap_or(range.end));
-        for key in (0..KEYS).map(self::key).filter(|key| covered.contains(key)) {
-            let visible = rows.iter().find(|(known, _)| *known == key).map(|(_, visible)| visible);
-            let stored = reader.get(&key, ts).unwrap().map(Visible::Value);
-            assert!(visible == stored.as_ref() || visible == Some(&Visible::Unknown), "{key:?}");
+        for reverse in [false, true] {
+            let (mut rest, mut rows) = (range.clone(), BTreeMap::new());
+            let stop = cache.scan(&mut rest, ts, reverse, |key, value| {
+                rows.len() < 2 && rows.insert(key.to_vec(), Bytes::copy_from_slice(value)).is_none()
+            });
+            for key in (0..KEYS).map(self::key) {
+                let is_covered = range.contains(&key) && (stop == ScanStop::End || !rest.contains(&key));
+                assert_eq!(rows.remove(&key[..]), reader.get(&key, ts).unwrap().filter(|_| is_covered), "{key:?}");
+                assert!(!is_covered || reader.lock(&key).unwrap().is_none());
+            }
         }
     }
     assert_eq!(cache.bytes(), cache.segments.values().map(Segment::bytes).sum::<usize>());

@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
+use smallvec::SmallVec;
 
 pub use wait_edges::Wait;
 
@@ -39,6 +40,11 @@ pub use wait_edges::Wait;
 pub const MAX_ROWS: usize = 1_000_000;
 /// Between two searches for owners that are not heard of any more and whom nobody waits for.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// A row with more holders and waiters than this is not searched for dead owners at every claim,
+const CROWD: usize = 32;
+/// but once in this time: each of n waiters asks again and again.
+const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Where a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,9 +104,11 @@ pub struct Grant {
 /// One row with its owners and its queue; never empty.
 #[derive(Debug, Default)]
 struct Row {
-    holders: Vec<Part>,
+    holders: SmallVec<[Part; 1]>,
     /// First come first served.
     queue: Vec<Part>,
+    /// When it was last searched for dead owners.
+    refreshed: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -163,8 +171,7 @@ impl RowLocks {
         self.sweep(now);
         self.bury(claim.owner, now, grants);
         self.refresh(key, Some(place), now, grants);
-        let known = self.rows.contains_key(key);
-        if !known && self.rows.len() >= MAX_ROWS {
+        if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(key) {
             return Claimed::Full;
         }
         let Claim { owner, mode, until, label, twin, downgrades } = claim;
@@ -336,15 +343,19 @@ impl RowLocks {
 
     /// Takes out of a row what has run out, and holders of another term. Those who wait go on waiting in the new one.
     fn refresh(&mut self, key: &Bytes, place: Option<Place>, now: Instant, grants: &mut Vec<Grant>) {
-        let Some(row) = self.rows.get(key) else { return };
-        let dead = |part: &&Part| !self.is_alive(part.owner, now);
+        let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&Part| place.is_some_and(|place| part.is_stale(place));
+        let is_crowded = row.holders.len() + row.queue.len() > CROWD;
+        if is_crowded && now.since(row.refreshed) < CROWD_REFRESH && !row.holders.iter().any(|part| stale(&part)) {
+            return;
+        }
+        row.refreshed = now;
+        let dead = |part: &&Part| self.owners.get(&part.owner).is_none_or(|entry| entry.until <= now);
         let holders: Vec<Timestamp> = row.holders.iter().filter(|p| dead(p) || stale(p)).map(|p| p.owner).collect();
         let waiting: Vec<Timestamp> = row.queue.iter().filter(dead).map(|part| part.owner).collect();
         if holders.is_empty() && waiting.is_empty() {
             return;
         }
-        let row = self.rows.get_mut(key).expect("it is there");
         row.holders.retain(|part| !holders.contains(&part.owner));
         row.queue.retain(|part| !waiting.contains(&part.owner));
         for part in &mut row.queue {
@@ -415,12 +426,17 @@ impl Row {
         {
             return Claimed::Held;
         }
+        let is_blocked = self.is_blocked_by_holder(&claim);
+        if !is_blocked && self.queue.is_empty() {
+            self.admit(claim);
+            return Claimed::Held;
+        }
         match self.queue.iter_mut().find(|part| part.owner == owner) {
             Some(waiting) => waiting.mode = waiting.mode.max(mode),
             None => self.queue.push(claim),
         }
         // Nobody else can be granted by a claim that joins the queue.
-        if self.grant().contains(&owner) { Claimed::Held } else { Claimed::Waits }
+        if !is_blocked && self.grant().contains(&owner) { Claimed::Held } else { Claimed::Waits }
     }
 
     fn is_upgrade(&self, waiting: &Part) -> bool {
@@ -433,7 +449,7 @@ impl Row {
         let mut passed: Vec<Part> = Vec::new();
         let mut order: Vec<Part> = self.queue.clone();
         // Stable: those who hold the row already come first.
-        order.sort_by_key(|part| !self.is_upgrade(part));
+        order.sort_by_cached_key(|part| !self.is_upgrade(part));
         for claim in order {
             let is_behind_waiter = || passed.iter().any(|part| queues_behind(part.mode, claim.mode));
             if self.is_blocked_by_holder(&claim) || is_behind_waiter() {

@@ -1,6 +1,6 @@
 //! Who waits for whom, as the deadlock detector is told, and who has what, as people are. PURE.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proto::{Timestamp, wire::RowLockStatus};
@@ -25,7 +25,8 @@ pub struct Wait {
 impl RowLocks {
     /// The first `limit` of all that is held or waited for.
     pub fn list(&self, limit: usize) -> Vec<RowLockStatus> {
-        let waits = self.waits();
+        let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
+        self.waits().into_iter().for_each(|wait| waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0));
         let parts = self.rows.iter().flat_map(|(key, row)| {
             let held = row.holders.iter().map(|part| (part, true));
             held.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
@@ -36,11 +37,7 @@ impl RowLocks {
             owner: part.owner.0,
             mode: part.mode as i32,
             granted,
-            waits_for: waits
-                .iter()
-                .filter(|wait| !granted && wait.waiter == part.owner && wait.key == *key)
-                .map(|wait| wait.holder.0)
-                .collect(),
+            waits_for: waits.get(&(part.owner, key.clone())).filter(|_| !granted).cloned().unwrap_or_default(),
             label: self.owners.get(&part.owner).map(|owner| owner.label.clone()).unwrap_or_default(),
         };
         parts.take(limit).map(status).collect()
@@ -52,13 +49,18 @@ impl RowLocks {
         let mut waits = self.waits_behind();
         for (key, row) in self.rows.iter().filter(|(_, row)| !row.queue.is_empty()) {
             let mut order: Vec<_> = row.queue.iter().collect();
-            order.sort_by_key(|part| !row.is_upgrade(part));
+            order.sort_by_cached_key(|part| !row.is_upgrade(part));
+            // The first claim in each mode: the search for those ahead need not go beyond the first that is in the way.
+            let mut firsts = BTreeMap::new();
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
                 let mut edge = |holder, soft| {
                     waits.push(Wait { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
                 };
-                let ahead = order[..at].iter().rev().filter(|other| queues_behind(other.mode, claim.mode));
+                let in_the_way = firsts.iter().filter(|(mode, _)| queues_behind(**mode, claim.mode));
+                let first = in_the_way.map(|(_, first)| *first).min().unwrap_or(at);
+                firsts.entry(claim.mode).or_insert(at);
+                let ahead = order[first..at].iter().rev().filter(|other| queues_behind(other.mode, claim.mode));
                 let mut behind = false;
                 for other in ahead {
                     edge(other.owner, !row.is_blocked_by_holder(claim));

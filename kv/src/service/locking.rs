@@ -33,7 +33,7 @@ use raftstore::RegionSnapshot;
 
 use crate::{
     Reply,
-    mvcc::{Fault, Lock, Reader, spilled::OwnWrite},
+    mvcc::{Fault, Lock, Reader, WriteKind, spilled::OwnWrite},
     planted::Planted,
     row_locks::{Claim, MAX_ROWS, Place, Waiter},
 };
@@ -73,53 +73,58 @@ pub(super) fn place_of(snapshot: &RegionSnapshot) -> Place {
 }
 
 impl Call<'_> {
-    pub(super) async fn lock_rows(&self, request: LockRowsRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn lock_rows(&self, mut request: LockRowsRequest) -> Result<Reply, RegionError> {
+        let response = self.lock_and_read(&mut request).await?;
+        Ok(reply(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
+    }
+
+    async fn lock_and_read(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
         if let Err(refused) = self.check_timestamp(Timestamp(request.start_ts)).await? {
-            return Ok(locked(LockRowsResponse { error: Some(refused), ..Default::default() }));
+            return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
         let keys = &request.keys;
         if keys.len() > MAX_LOCK_KEYS || !keys.is_sorted_by(|a, b| a < b) {
             let reason = "the keys of a lock request are too many, not sorted, or not distinct";
             let refused = Fault::corrupt(b"", reason).into();
-            return Ok(locked(LockRowsResponse { error: Some(refused), ..Default::default() }));
+            return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
         let (place, own, uncommitted) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
-            (place_of(&snapshot), self.spilled_rows(&snapshot, &request), self.uncommitted_rows(&snapshot, &request))
+            (place_of(&snapshot), self.spilled_rows(&snapshot, request), self.uncommitted_rows(&snapshot, request))
         };
         let (own, mut unlocked) = match (own, uncommitted) {
             (Ok(own), Ok(uncommitted)) => (own, uncommitted),
             (Err(fault), _) | (_, Err(fault)) => {
-                return Ok(locked(LockRowsResponse { error: Some(fault.into()), ..Default::default() }));
+                return Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() });
             }
         };
-        for key in keys {
+        for key in &request.keys {
             if own.contains(key) || unlocked.contains_key(key) {
                 continue;
             }
-            match self.take_row(key, place, &request, SLICE).await? {
+            match self.take_row(key, place, request, SLICE).await? {
                 Row::Held => {}
                 Row::Skipped => {
                     unlocked.insert(key.clone(), LockedRow { skipped: true, ..Default::default() });
                 }
-                Row::Waiting => return Ok(locked(LockRowsResponse { waiting: true, ..Default::default() })),
+                Row::Waiting => return Ok(LockRowsResponse { waiting: true, ..Default::default() }),
                 Row::Refused(kind) => {
                     let error = Some(KeyError { kind: Some(kind) });
-                    return Ok(locked(LockRowsResponse { error, ..Default::default() }));
+                    return Ok(LockRowsResponse { error, ..Default::default() });
                 }
             }
         }
         let mut before = None;
         loop {
-            let (key, lock) = match self.read_locked(&request, &unlocked, &own).await? {
-                Ok(response) => return Ok(locked(response)),
+            let (key, lock) = match self.read_locked(request, &unlocked, &own).await? {
+                Ok(response) => return Ok(response),
                 Err(met) => met,
             };
             let met = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && before != met;
             let told = match waits {
-                true => match self.take_row(&key, place, &request, SOON).await? {
+                true => match self.take_row(&key, place, request, SOON).await? {
                     Row::Held => None,
                     Row::Refused(kind) => Some(kind),
                     Row::Waiting | Row::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
@@ -128,7 +133,7 @@ impl Call<'_> {
             };
             if let Some(kind) = told {
                 let error = Some(KeyError { kind: Some(kind) });
-                return Ok(locked(LockRowsResponse { error, ..Default::default() }));
+                return Ok(LockRowsResponse { error, ..Default::default() });
             }
             before = met;
         }
@@ -149,10 +154,12 @@ impl Call<'_> {
     }
 
     /// The answers for keys that another transaction holds and that have no committed row. A written lock may be a commit, so it is waited for.
+    ///
+    /// A request for one row that has no snapshot and will wait gets the row's present version as its snapshot.
     fn uncommitted_rows(
         &self,
         snapshot: &RegionSnapshot,
-        request: &LockRowsRequest,
+        request: &mut LockRowsRequest,
     ) -> Result<BTreeMap<Bytes, LockedRow>, Fault> {
         let (owner, mut rows) = (Timestamp(request.start_ts), BTreeMap::new());
         if request.absent || request.policy() == RowLockPolicy::Skip {
@@ -161,10 +168,15 @@ impl Call<'_> {
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
             if self.inner.rows.blocker(key, owner, request.mode(), place_of(snapshot)).is_some() {
                 let reader = self.reader(snapshot);
-                if let (deleted_at, None) = reader.newest_value(key)?
-                    && reader.lock(key)?.is_none()
-                {
-                    rows.insert(key.clone(), LockedRow { commit_ts: deleted_at.0, ..Default::default() });
+                match reader.newest_value(key)? {
+                    (deleted_at, None) if reader.lock(key)?.is_none() => {
+                        let row = LockedRow { commit_ts: deleted_at.0, ..Default::default() };
+                        rows.insert(key.clone(), with_row_end(row, &reader, key, request.snapshot_ts)?);
+                    }
+                    (version, _) if request.snapshot_ts == 0 && request.keys.len() == 1 => {
+                        request.snapshot_ts = version.0
+                    }
+                    _ => {}
                 }
             }
         }
@@ -239,7 +251,7 @@ impl Call<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&self.latched_reader(&snapshot, &held), owner, &request.keys, unlocked);
+        let read = read_rows(&self.latched_reader(&snapshot, &held), request, unlocked);
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
@@ -331,12 +343,11 @@ impl Call<'_> {
 
 fn read_rows(
     reader: &Reader<'_>,
-    owner: Timestamp,
-    keys: &[Bytes],
+    request: &LockRowsRequest,
     unlocked: &BTreeMap<Bytes, LockedRow>,
 ) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, Fault> {
-    let mut rows = Vec::with_capacity(keys.len());
-    for key in keys {
+    let (owner, mut rows) = (Timestamp(request.start_ts), Vec::with_capacity(request.keys.len()));
+    for key in &request.keys {
         if let Some(row) = unlocked.get(key) {
             rows.push(row.clone());
             continue;
@@ -347,22 +358,26 @@ fn read_rows(
         }
         let (newest, stored) = reader.newest_value(key)?;
         let own = lock.is_some();
+        let change = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
+        let own_generation = change.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
         let value = match lock.map_or(OwnWrite::Unchanged, |lock| lock.own(u64::MAX)) {
             OwnWrite::Value(value) => Some(value),
             OwnWrite::Gone => None,
             OwnWrite::Unchanged => stored,
         };
-        rows.push(LockedRow {
-            exists: value.is_some(),
-            value: value.unwrap_or_default(),
-            commit_ts: newest.0,
-            skipped: false,
-            own,
-        });
+        let (exists, value) = (value.is_some(), value.unwrap_or_default());
+        let row = LockedRow { exists, value, commit_ts: newest.0, own, own_generation, ..Default::default() };
+        rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
     }
     Ok(Ok(rows))
 }
 
-fn locked(response: LockRowsResponse) -> Reply {
-    reply(Body::LockRows(response))
+/// Adds what became of the row that the key had in the caller's snapshot.
+fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, Fault> {
+    if (1..row.commit_ts).contains(&snapshot_ts)
+        && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?
+    {
+        (row.ended_ts, row.row_end) = (ended_ts.0, Some(end));
+    }
+    Ok(row)
 }

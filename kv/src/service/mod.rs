@@ -35,7 +35,9 @@ mod rows;
 mod safe_point;
 mod size;
 mod sleepers;
+mod spans;
 mod spill;
+mod tickets;
 mod turns;
 mod validate;
 mod write;
@@ -278,6 +280,7 @@ impl Inner {
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
+            Body::ScanSpans(request) => Box::pin(call.scan_spans(request)).await,
             Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
             Body::Commit(request) => Box::pin(call.commit(request)).await,
             Body::Rollback(request) => Box::pin(call.rollback(request)).await,
@@ -294,6 +297,7 @@ impl Inner {
             Body::DropGenerations(request) => Box::pin(call.drop_generations(request)).await,
             Body::Outlive(_) => Box::pin(call.outlive()).await,
             Body::Load(request) => Box::pin(call.load(request)).await,
+            Body::Tickets(request) => Box::pin(call.tickets(request)).await,
             Body::Size(request) => Box::pin(call.size(request)).await,
             Body::Gateway(request) => Box::pin(call.gateway(request)).await,
         }?;

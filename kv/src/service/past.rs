@@ -129,7 +129,7 @@ impl Call<'_> {
         }
     }
 
-    fn past_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
+    pub(super) fn past_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
         let snapshot = self.inner.store.past_snapshot(&self.target, at);
         if snapshot.is_none() {
             self.inner.past.behind.fetch_add(1, Ordering::Relaxed);
@@ -137,19 +137,19 @@ impl Call<'_> {
         snapshot
     }
 
-    fn of_the_past(&self, mut reply: Reply) -> Reply {
+    pub(super) fn of_the_past(&self, mut reply: Reply) -> Reply {
         self.inner.past.served.fetch_add(1, Ordering::Relaxed);
         reply.response.of_the_past = true;
         reply
     }
 
-    fn for_the_leader_to_clear(&self) -> Result<Option<Reply>, RegionError> {
+    pub(super) fn for_the_leader_to_clear(&self) -> Result<Option<Reply>, RegionError> {
         self.inner.past.locked.fetch_add(1, Ordering::Relaxed);
         self.for_the_leader()
     }
 
     /// Says who leads, unless this store may.
-    fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
+    pub(super) fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),
             Some(Ok(_)) | None => Ok(None),

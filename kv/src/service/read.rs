@@ -120,6 +120,9 @@ impl Call<'_> {
         {
             return Ok(reply);
         }
+        if request.pushdown.is_empty() && request.changed_after == 0 {
+            return self.plain_scan(range, request).await;
+        }
         let announced = self.announce_read(read_ts, |c, ts| c.in_flight_in(&range, ts)).await?;
         if let Err(refused) = announced {
             return Ok(scan_refused(refused));
@@ -132,24 +135,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_age(read_ts).await? {
             return Ok(scan_refused(refused));
         }
-        if request.pushdown.is_empty() && !request.reverse && request.changed_after == 0 {
-            return Ok(self.page_through_cache(&snapshot, &range, &request));
-        }
         Ok(self.page_through_blocks(watch, &snapshot, &range, &request))
-    }
-
-    fn page_through_cache(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
-        if let Some(cached) = self.cached_page(snapshot, range, request).transpose() {
-            return cached.unwrap_or_else(|fault| scan_refused(fault.into()));
-        }
-        let page = self.page(snapshot, range, request);
-        // A page that ends for its bytes belongs to a long scan.
-        if let Some(Body::Scan(found)) = &page.response.body
-            && (!found.more || found.rows == request.limit)
-        {
-            self.cache_scan(&range.start, &found.pairs);
-        }
-        page
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {

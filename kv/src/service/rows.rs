@@ -17,7 +17,7 @@ use raftstore::Instant;
 
 use crate::{
     Clock, Pd, Spawn,
-    deadlock::REPORT_EVERY,
+    deadlock::report_pause,
     row_locks::{Claim, Claimed, Grant, Place, RowLocks, Wait, Waiter},
 };
 
@@ -184,7 +184,9 @@ impl Rows {
         }
         self.change(|state, grants| {
             *grants = state.locks.release(owner, keys);
-            keys.iter().for_each(|key| drop(state.waiting.remove(&(owner, key.clone()))));
+            if !state.waiting.is_empty() {
+                keys.iter().for_each(|key| drop(state.waiting.remove(&(owner, key.clone()))));
+            }
         });
     }
 
@@ -257,9 +259,11 @@ impl Rows {
         }
         let rows = self.clone();
         let report = async move {
+            let mut count = 0;
             loop {
-                rows.clock.sleep(REPORT_EVERY).await;
+                rows.clock.sleep(report_pause(count)).await;
                 let waits = rows.reported();
+                count = waits.len();
                 if waits.is_empty() {
                     rows.reporting.store(false, Ordering::SeqCst);
                     // Somebody may have come in between and left it to this task.

@@ -16,12 +16,7 @@ use crate::{
     txn::{self, PrewriteMode, Validity},
 };
 
-use super::{
-    Call,
-    locking::place_of,
-    read::reply,
-    write::{Stage, row_lock_of},
-};
+use super::{Call, locking::place_of, read::reply, write::Stage};
 
 /// Spans of one request whatever the caller says.
 const MAX_SPANS: usize = 4096;
@@ -99,7 +94,7 @@ impl Call<'_> {
             }
         }
         let place = place_of(&stage.snapshot);
-        let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
+        let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
         let evaluate = || {
             let reader = self.reader(&snapshot);
             let (batch, response) = txn::prewrite(&reader, &request, PrewriteMode::OnePc(commit_ts), &blocker)?;

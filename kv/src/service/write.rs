@@ -73,7 +73,7 @@ impl Call<'_> {
             },
         };
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
-        let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
+        let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
         let evaluated = txn::prewrite(&self.latched_reader(&stage.snapshot, &keys), &request, mode, &blocker);
         match evaluated {
             Ok((batch, response)) => {
@@ -102,10 +102,30 @@ impl Call<'_> {
             let taken = exact > floor && !overtaken && published.take_commit_ts(exact);
             return Ok((taken.then_some(exact), published));
         }
+        if request.only_above_floor {
+            let is_free = !self.was_read_since(&published, request.newest_reads)
+                && published.choose_commit_ts(floor) == floor.next();
+            return Ok((is_free.then(|| floor.next()), published));
+        }
         let floor = self.floor_above_reads(&published, floor, request.newest_reads).await?;
         let commit_ts = published.choose_commit_ts(floor);
         let commit_ts = if self.inner.plant.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
         Ok((Some(commit_ts), published))
+    }
+
+    /// Whose row lock excludes a write. Zero for a guarded write that has lost its own lock: anybody may have had the row since.
+    pub(super) fn write_blocker(
+        &self,
+        write: &Mutation,
+        owner: Timestamp,
+        place: crate::row_locks::Place,
+    ) -> Option<Timestamp> {
+        let rows = &self.inner.rows;
+        let is_lost = write.guard.is_some_and(|guard| {
+            (guard.region_id, guard.term) != (place.region.0, place.term.0)
+                || !rows.holds(std::slice::from_ref(&write.key), owner, place)
+        });
+        if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
     }
 
     fn was_read_since(&self, published: &Published, known: Option<NewestReads>) -> bool {

@@ -28,7 +28,7 @@ pub fn check_distinct(reader: &Reader<'_>, run: &Run, ts: Timestamp) -> Result<O
 
 /// Hands the engine's records of a run to `put`, in key order.
 pub fn records<E>(run: &Run, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
-    let (mut versioned, mut record) = (Vec::new(), version::header(WriteKind::Put, ts).to_vec());
+    let (mut versioned, mut record) = (Vec::new(), version::record(WriteKind::Put, ts, &[]).to_vec());
     run.rows().try_for_each(|(key, value)| {
         codec::versioned_into(&mut versioned, key, ts);
         record.truncate(version::HEADER_LEN);

@@ -51,11 +51,7 @@ use wire::key_error::Kind;
 
 use crate::{
     codec,
-    mvcc::{
-        Lock, WriteKind,
-        lock::rollback_record,
-        version::{header, record},
-    },
+    mvcc::{Lock, WriteKind, lock::rollback_record, version::record_with_end},
 };
 
 fn key_error(kind: Kind) -> wire::KeyError {
@@ -65,13 +61,13 @@ fn key_error(kind: Kind) -> wire::KeyError {
 /// Turns a lock into a version.
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp) {
     let version_key = codec::versioned(key, commit_ts);
+    let prefix = record_with_end(lock.kind, lock.start_ts, lock.row_end.as_deref(), &[]);
     match lock.kind {
         WriteKind::Put => {
-            let prefix = header(WriteKind::Put, lock.start_ts);
             batch.move_value((Cf::Lock, key.clone()), lock.value_offset(), (Cf::Data, version_key), prefix);
         }
         WriteKind::Delete | WriteKind::Lock => {
-            batch.put(Cf::Data, version_key, record(lock.kind, lock.start_ts, &[]));
+            batch.put(Cf::Data, version_key, prefix);
             batch.delete(Cf::Lock, key.clone());
         }
     }

@@ -13,7 +13,7 @@ use proto::{
 
 use crate::{
     codec,
-    mvcc::{Fault, Lock, Reader, WriteKind, version::record},
+    mvcc::{Fault, Lock, Reader, WriteKind, version::record_with_end},
 };
 
 use super::key_error;
@@ -139,7 +139,7 @@ pub(super) fn obstacle(
             // Only one that must commit at a given timestamp falls back to the other kind.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
-                && (lock.secondaries.is_some() || request.validated_ts == 0) =>
+                && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
             {
                 return Err(Fault::corrupt(key, "one transaction has locks of two kinds"));
             }
@@ -199,7 +199,8 @@ fn write(
     let start_ts = Timestamp(request.start_ts);
     match mode {
         PrewriteMode::OnePc(commit_ts) => {
-            batch.put(Cf::Data, codec::versioned(&mutation.key, commit_ts), record(kind, start_ts, &value));
+            let record = record_with_end(kind, start_ts, mutation.row_end.as_deref(), &value);
+            batch.put(Cf::Data, codec::versioned(&mutation.key, commit_ts), record);
         }
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
             let (ttl_ms, primary) = (request.ttl_ms, request.primary.clone());
@@ -207,8 +208,8 @@ fn write(
                 true => request.secondaries.clone(),
                 false => Vec::new(),
             });
-            let spilled = None;
-            let lock = Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled };
+            let (spilled, row_end) = (None, mutation.row_end.clone());
+            let lock = Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end };
             batch.put(Cf::Lock, mutation.key.clone(), lock.encode());
         }
     }

@@ -14,7 +14,7 @@ use proto::{
     Batch, Cf, Timestamp,
     wire::{
         Aborted, AlreadyExists, DropGenerationsRequest, Mutation, MutationKind, PrewriteRequest, PrewriteResponse,
-        TooMuchKept, key_error::Kind,
+        RowEnd, TooMuchKept, key_error::Kind,
     },
 };
 
@@ -96,6 +96,7 @@ fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
         primary: request.primary.clone(),
         value,
         secondaries: None,
+        row_end: mutation.row_end.clone(),
         spilled: Some(Spilled { spill: request.spill, generation: mutation.generation, earlier }),
     }
 }
@@ -119,11 +120,15 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
             return Ok(Over::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
+    // The first end counts: a later one is that of a row which the transaction itself has put there.
+    let deleted = (own.kind == WriteKind::Delete)
+        .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
+    let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
     spilled.earlier.push(Earlier { generation: spilled.generation, kind: own.kind, value: own.value.clone() });
     spilled.earlier.extend(mutation.earlier.iter().map(earlier_of));
     let (kind, value) = write_of(mutation);
     let spilled = Spilled { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
-    Ok(Over::Replaced(Lock { kind, value, spilled: Some(spilled), ..own }))
+    Ok(Over::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
 }
 
 /// What the transaction did to the key first: what was there before matters to that alone.

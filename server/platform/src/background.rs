@@ -1,4 +1,4 @@
-//! Threads of low priority, on which large scans run while other sessions are busy (`sql::query::engine::Limits::background`).
+//! Threads of low priority, on which large scans run while other sessions are busy (`columnar::engine::Limits::background`).
 //!
 //! Low priority alone leaves the scans every gap between two short statements. The sessions then find cold caches and a core that is taken.
 //! So scans also pause between pages, for a multiple of the time that their thread has waited for a core ([`pause`]).

@@ -1,4 +1,4 @@
-//! Backup and restore as the command line drives them. The nodes read and load sorted runs (`sql::backup`); this side moves the files.
+//! Backup and restore as the command line drives them. The nodes read and load sorted runs (`session::backup`); this side moves the files.
 //!
 //! ```text
 //!   nodes ── Export ──► take ──► storage: DIR, s3://, gs://, az:// ──► restore ── RestoreRows ──► nodes of a new cluster

@@ -7,7 +7,9 @@ use proto::wire::{BeginRestoreRequest, RestoreRequest};
 
 use super::{
     Nodes, Storage,
-    format::{self, FileEntry, Manifest},
+    format::{
+        FileEntry, Manifest, {self},
+    },
     nodes::service,
 };
 

@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The clients of a node are busy from so many statements between two looks on.
 const BUSY_STATEMENTS: u64 = 25;
 /// Between two renewals of the hold: a sixth of its term.
-const RENEW_EVERY: Duration = Duration::from_secs(sql::backup::hold::TERM.as_secs() / 6);
+const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_secs() / 6);
 /// A node that does not renew in this time is skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
 

@@ -10,7 +10,11 @@ use tools::{
     remote::{Remote, said},
 };
 
-use crate::backup::{self, Nodes, Storage, format::Manifest};
+use crate::backup::{
+    Nodes, Storage,
+    format::Manifest,
+    {self},
+};
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
 

@@ -9,7 +9,9 @@ use futures::future::{join_all, try_join_all};
 use super::start::{Ending, runtime};
 use crate::{
     config::{NodeSettings, StartOptions, resolve},
-    logging::{self, LogOptions},
+    logging::{
+        LogOptions, {self},
+    },
     memory::Budget,
     process::Server,
 };

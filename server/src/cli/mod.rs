@@ -7,9 +7,13 @@ mod start;
 use clap::{Parser, Subcommand};
 use tools::{
     cert,
-    ctl::{self, CtlOptions},
+    ctl::{
+        CtlOptions, {self},
+    },
     remote,
-    workload::{self, WorkloadOptions},
+    workload::{
+        WorkloadOptions, {self},
+    },
 };
 
 pub use self::{

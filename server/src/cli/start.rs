@@ -8,7 +8,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     config::{NodeSettings, StartOptions},
-    logging::{self, LogOptions},
+    logging::{
+        LogOptions, {self},
+    },
     process::Server,
 };
 
@@ -40,7 +42,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_stack_size(sql::THREAD_STACK_BYTES)
+        .thread_stack_size(session::THREAD_STACK_BYTES)
         .on_thread_start(raftstore::driver::become_worker)
         .build()
 }

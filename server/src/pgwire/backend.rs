@@ -9,10 +9,12 @@ use pgwire::messages::{
     Message,
     copy::{CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA},
     data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, ParameterDescription, RowDescription},
-    response::{self, CommandComplete, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery},
+    response::{
+        CommandComplete, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery, {self},
+    },
     startup::{BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey},
 };
-use sql::{CopyFormat, Field, Report, Severity, TransactionStatus};
+use session::{CopyFormat, Field, Report, Severity, TransactionStatus};
 
 /// Writes messages one after another into a buffer.
 pub struct Backend<'a>(pub &'a mut BytesMut);
@@ -156,7 +158,7 @@ fn routine(report: &Report) -> Option<&'static str> {
 mod tests {
     use super::*;
     use pgwire::messages::extendedquery::ParseComplete;
-    use sql::SqlError;
+    use session::SqlError;
 
     fn written(write: impl FnOnce(&mut Backend<'_>)) -> BytesMut {
         let mut out = BytesMut::new();

@@ -22,7 +22,7 @@ use pgwire::messages::{
     extendedquery::{Bind, BindComplete, CloseComplete, ParseComplete, PortalSuspended, TARGET_TYPE_BYTE_STATEMENT},
     response::EmptyQueryResponse,
 };
-use sql::{Session, SqlError, SqlState, Step, TransactionStatus, types::Format};
+use session::{Session, SqlError, SqlState, Step, TransactionStatus, types::Format};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -146,6 +146,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
+        // A session on its thread may never have to wait for its client, so the branches below may never be polled.
+        if session::thread::is_dedicated() && over(&self.phase.borrow()) {
+            return Err(Fault::Statement(SqlError::terminated()));
+        }
+        cancel.check_terminated()?;
         let backend = Arc::clone(self.session.backend());
         let limit = self.session.idle_limit().filter(|_| at_rest);
         let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());
@@ -171,10 +176,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     fn statement_failed(&mut self, is_extended: bool, error: SqlError) -> Result<(), Fault> {
-        if error.severity == sql::Severity::Fatal {
+        if error.severity == session::Severity::Fatal {
             return Err(Fault::Statement(error));
         }
-        if error.sqlstate == sql::SqlState::INTERNAL_ERROR {
+        if error.sqlstate == session::SqlState::INTERNAL_ERROR {
             tracing::warn!(reason = %error.message, "a statement failed with XX000");
         }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
@@ -248,7 +253,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(())
     }
 
-    fn fields(&mut self, fields: Option<&[sql::Field]>) {
+    fn fields(&mut self, fields: Option<&[session::Field]>) {
         match fields {
             Some(fields) => self.wire.say().row_description(fields),
             None => self.wire.say().message(NoData::new()),

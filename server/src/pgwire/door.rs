@@ -16,7 +16,7 @@ use platform::{
     clock::{Tasks, panic_message},
     tls::{self, Tls},
 };
-use sql::{Gateway, SqlError, SqlState, login::throttle::Throttle};
+use session::{Gateway, SqlError, SqlState, login::throttle::Throttle, thread::SessionThread};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -28,6 +28,7 @@ use super::{
     connection::Connection,
     greeting::{self, NoSession},
     login::{self, Caller},
+    socket::Socket,
     wire::{MessageBudget, Wire},
 };
 use crate::lobby::{Guest, Lobby};
@@ -155,18 +156,20 @@ impl SqlDoor {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         let door = self.clone();
         self.tasks.run("sql connection", async move {
-            if let Err(error) = door.talk(stream, guest).await {
+            let mut thread = SessionThread::new(raftstore::driver::become_worker);
+            if let Err(error) = thread.run(async move { door.talk(stream, guest).await }).await {
                 tracing::debug!(%error, "connection ended");
             }
         });
     }
 
     /// The parts are boxed, so that a connection holds only the memory of the part that it is in.
-    async fn talk(&self, mut stream: TcpStream, guest: Guest) -> io::Result<()> {
+    async fn talk(&self, stream: TcpStream, guest: Guest) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
         // After the deadline the greeting says why the connection ends.
         let first = timeout_at(deadline, guest.unless_evicted(guest.first_byte(&stream))).await.ok().transpose()?;
+        let mut stream = Socket::new(stream);
         let mut caller = Caller { guest, certificate: None, tls: None, deadline };
         // libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
@@ -235,7 +238,7 @@ impl SqlDoor {
         caller.guest.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
-        sql::catalog::learned::in_session(database, serving).await;
+        session::catalog::learned::in_session(database, serving).await;
         Ok(())
     }
 }

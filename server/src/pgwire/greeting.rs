@@ -8,7 +8,7 @@ use pgwire::messages::{
     response::SslResponse,
     startup::{Authentication, Startup},
 };
-use sql::{Gateway, Session, SqlError, SqlState};
+use session::{Gateway, Session, SqlError, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
@@ -149,7 +149,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let database = database(&hello)?;
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
-    let startup = sql::Startup {
+    let startup = session::Startup {
         user: user.to_owned(),
         database: database.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),

@@ -8,7 +8,7 @@
 //! The server keeps a [`Verifier`] of a password, never the password, and the exchange tells neither to anybody. Over TLS it can
 //! be bound to the certificate, so that nobody in between can pass it on. The exchange itself is `pgwire`'s.
 //!
-//! Not done here: who is asked for what (`sql::login`).
+//! Not done here: who is asked for what (`session::login`).
 
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
@@ -24,14 +24,16 @@ use pgwire::{
     },
 };
 use platform::clock::SystemClock;
-use sql::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier, login::throttle::Throttle};
+use session::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
 };
 
 use super::{
-    greeting::{self, NoSession},
+    greeting::{
+        NoSession, {self},
+    },
     wire::Wire,
 };
 use crate::lobby::Guest;

@@ -15,7 +15,9 @@ use tokio::{
 
 use super::{
     backend::Backend,
-    guard::{self, BadFrame, BadStartup, Frame},
+    guard::{
+        BadFrame, BadStartup, Frame, {self},
+    },
 };
 
 /// Rows are sent on when this much waits: several packets' worth, small against a session's other memory.

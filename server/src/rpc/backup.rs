@@ -1,4 +1,4 @@
-//! The Backup service: files on the wire, sorted runs towards `sql::backup`.
+//! The Backup service: files on the wire, sorted runs towards `session::backup`.
 
 use std::sync::atomic::Ordering;
 

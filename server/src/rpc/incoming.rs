@@ -10,7 +10,11 @@ use std::{
 use futures::{Stream, StreamExt, stream};
 use platform::{
     channels::Socket,
-    tls::{self, Tls, certificate::CertificateRole},
+    tls::{
+        Tls,
+        certificate::CertificateRole,
+        {self},
+    },
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -20,7 +24,9 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
-use crate::lobby::{self, Guest, Lobby};
+use crate::lobby::{
+    Guest, Lobby, {self},
+};
 
 /// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs two to each other node.
 const CONNECTIONS: usize = 2048;

@@ -11,9 +11,9 @@ use kv::{
 use node::PublicKv as Core;
 use platform::{clock::SystemClock, stubs::public_kv_server::PublicKv};
 use proto::wire::{
-    self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
+    CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
     ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
-    WriteRequest, WriteResponse,
+    WriteRequest, WriteResponse, {self},
 };
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 

@@ -21,7 +21,7 @@ use proto::{
         VerifyRequest, VerifyResponse,
     },
 };
-use sql::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
+use session::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{

@@ -3,9 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, BytesMut};
+use columnar::{Engine, Limits, RowScan};
 use kv::local::Local;
 use server::pgwire::{DoorConfig, SqlDoor};
-use sql::{Gateway, GatewayConfig, query::scan::store::RowScan};
+use session::{Gateway, GatewayConfig};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -41,7 +42,15 @@ impl Port {
 
     pub async fn open_with(config: DoorConfig) -> Port {
         let local = Local::start(&[], Some(Arc::new(RowScan::default())));
-        let node = GatewayConfig { client: local.client, pd: local.pd, clock: local.clock, spawn: local.spawn };
+        let node = GatewayConfig {
+            client: local.client,
+            pd: local.pd,
+            clock: local.clock,
+            spawn: local.spawn,
+            columnar: Some(Arc::new(Engine::new(Limits::default()))),
+            spill: Default::default(),
+            background: None,
+        };
         Self::open_on(node, config).await
     }
 

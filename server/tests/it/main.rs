@@ -5,6 +5,7 @@ mod client;
 mod copy;
 mod extended;
 mod login;
+mod many_sessions;
 mod panics;
 mod sessions;
 mod simple;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use kv::{Clock, Instant, MonotonicClock};
-use sql::GatewayConfig;
+use session::GatewayConfig;
 
 use crate::client::{Port, patient};
 

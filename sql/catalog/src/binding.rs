@@ -10,9 +10,8 @@ use pg::{
 use crate::{
     CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
     changes::Changes,
-    descriptor::PUBLIC_SCHEMA,
     error::{SqlError, SqlResult},
-    name::quoted,
+    name::{PUBLIC_SCHEMA, quoted},
     names,
 };
 

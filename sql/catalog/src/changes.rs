@@ -9,11 +9,15 @@ use pg::ObjectKind;
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
-    error::{SqlError, SqlResult},
-    journal::Record,
+    error::{SqlError, SqlResult, SqlState},
     protection::{ProtectionChange, ProtectionKey},
-    store::duplicate_relation,
+    snapshot::Record,
 };
+
+/// 42P07.
+pub fn duplicate_relation(name: &str) -> SqlError {
+    SqlError::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
+}
 
 /// What a DDL transaction does to the catalog, beside the rows of its tables.
 #[derive(Clone, Debug, Default)]

@@ -9,16 +9,14 @@ use std::{borrow::Cow, sync::Arc};
 
 use pg::ObjectKind;
 
+pub use crate::snapshot::FIRST;
 use crate::{
     CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor,
     changes::Changes,
     error::{SqlError, SqlResult, SqlState},
-    journal::Record,
-    snapshot::Searched,
+    snapshot::{Record, Searched},
 };
 
-/// The id of `postgres`.
-pub const FIRST: u32 = 0;
 /// Behind the id of a database, before the name of a schema.
 const SEPARATOR: char = '\0';
 

@@ -11,12 +11,10 @@ use pg::{
 use crate::{
     Address, CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
-    descriptor::PUBLIC_SCHEMA,
     error::SqlResult,
-    name::quoted,
-    names,
+    name::{PUBLIC_SCHEMA, quoted},
+    names, oids,
     protection::Policy,
-    system::oids,
 };
 
 /// What an address means in a catalog.

@@ -1,107 +1,21 @@
-//! The cache of the types that users have made: enums, domains, composite types, ranges.
-//!
-//! A session sees the committed version of its database's types, or its transaction's own version. Work outside of a session's
-//! task, such as a scan over columns, finds a type by its oid in the form that was learned last.
+//! Builds the types that users have made from a catalog, for [`crate::types::cache`].
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arc_swap::ArcSwapOption;
-use parking_lot::RwLock;
 use pg::{Names, ObjectKind, types::TypeSet};
 
+pub use crate::types::cache::{end_transaction, in_same_session, in_session, is_domain, row};
 use crate::{
     CatalogSnapshot,
     object::Object,
-    types::{PgType, TypeRow},
+    types::{
+        PgType, TypeRow,
+        cache::{DatabaseTypes, ENTRIES, Entry, SESSION, Version, of_database, read_visible},
+    },
 };
 
 /// What types are made of.
 const PARTS: [ObjectKind; 3] = [ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
-
-/// The types of one catalog of one database.
-struct Version {
-    /// The descriptors of the types, and of the functions that domains call, by id.
-    objects: BTreeMap<u32, Object>,
-    entries: BTreeMap<u32, Arc<Entry>>,
-    set: Arc<TypeSet>,
-}
-
-/// A type with its array, and a range with its multirange.
-struct Entry {
-    rows: Vec<&'static TypeRow>,
-    is_domain: bool,
-}
-
-#[derive(Default)]
-struct DatabaseTypes {
-    committed: ArcSwapOption<Version>,
-    /// The version that was learned last.
-    latest: ArcSwapOption<Version>,
-}
-
-struct SessionTypes {
-    database: Arc<DatabaseTypes>,
-    uncommitted: ArcSwapOption<Version>,
-}
-
-static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
-/// The entry that was learned last for each object id.
-static ENTRIES: RwLock<BTreeMap<u32, Arc<Entry>>> = RwLock::new(BTreeMap::new());
-
-tokio::task_local! {
-    static SESSION: Arc<SessionTypes>;
-}
-
-fn of_database(id: u32) -> Arc<DatabaseTypes> {
-    Arc::clone(DATABASES.write().entry(id).or_default())
-}
-
-/// Runs a session of the database with this id.
-pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
-    SESSION
-        .scope(Arc::new(SessionTypes { database: of_database(database), uncommitted: ArcSwapOption::empty() }), session)
-}
-
-/// Has `work` see the types of the running session, on whatever thread it is called.
-pub fn in_same_session(work: impl FnOnce()) -> impl FnOnce() {
-    let session = SESSION.try_with(Arc::clone).ok();
-    move || match session {
-        Some(session) => SESSION.sync_scope(session, work),
-        None => work(),
-    }
-}
-
-/// The running session sees the committed types again.
-pub fn end_transaction() {
-    _ = SESSION.try_with(|session| {
-        if session.uncommitted.load().is_some() {
-            session.uncommitted.store(None);
-        }
-    });
-}
-
-/// Reads the version that the running session sees.
-fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
-    let found = SESSION.try_with(|session| {
-        let (own, committed) = (session.uncommitted.load(), session.database.committed.load());
-        own.as_deref().or(committed.as_deref()).map(read)
-    });
-    found.ok().flatten()
-}
-
-fn entry(id: u32) -> Option<Arc<Entry>> {
-    read_visible(|version| version.entries.get(&id).cloned()).flatten().or_else(|| ENTRIES.read().get(&id).cloned())
-}
-
-/// The object with this id is a domain.
-pub fn is_domain(id: u32) -> bool {
-    entry(id).is_some_and(|entry| entry.is_domain)
-}
-
-/// The row of a type.
-pub fn row(oid: u32) -> Option<&'static TypeRow> {
-    entry(pg::oids::object_of(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
-}
 
 /// Learns the types of a database's newest committed catalog, for all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
@@ -153,7 +67,7 @@ impl Version {
         }
         // What the functions of domains call in turn.
         let functions = objects.values().filter(|object| object.kind == ObjectKind::Function);
-        for called in crate::callable::with_callees(functions, catalog) {
+        for called in crate::snapshot::callees::with_callees(functions, catalog) {
             make(called.id, catalog, &mut names, &mut objects);
         }
         let set = Arc::new(TypeSet::new(catalog.searched().database, names));

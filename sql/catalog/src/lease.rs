@@ -25,10 +25,11 @@ use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
     fence::Fence,
-    journal::Update,
     learned,
     planted::{Plant, Planted},
-    table_locks::{self, Barriers, SessionId, record::Holder},
+    store::journal::Update,
+    table_locks,
+    table_locks::{Barriers, SessionId, record::Holder},
 };
 
 /// How long PD may keep a renewal waiting for news. Well below any lease.

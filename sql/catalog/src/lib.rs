@@ -25,24 +25,20 @@
 
 pub mod access;
 pub mod acl;
-pub mod annotation;
 mod binding;
-pub mod callable;
 pub mod changes;
+pub mod cluster;
 pub mod database;
 pub mod dependency;
 pub mod descriptor;
 pub mod directory;
 pub mod entity;
+mod envelope;
 pub mod error;
 pub mod expression;
-pub mod family;
 pub mod fence;
-pub mod foreign_key;
-pub mod garbage;
 pub mod ids;
 mod invalidation;
-pub mod journal;
 pub mod kept_names;
 pub mod learned;
 pub mod lease;
@@ -50,6 +46,7 @@ pub mod links;
 pub mod name;
 pub mod names;
 pub mod object;
+pub mod oids;
 pub mod planted;
 pub mod protection;
 pub mod record;
@@ -63,16 +60,19 @@ pub mod system;
 mod table_history;
 pub mod table_locks;
 pub mod types;
+mod usage;
 
-pub use callable::Callable;
 pub use database::Database;
-pub use descriptor::{ColumnDescriptor, Identity, Table, TableDescriptor};
+pub use descriptor::{
+    ColumnDescriptor, Identity, Table, TableDescriptor, callable::Callable, foreign_key::ForeignKeyDescriptor,
+};
+pub use descriptor::{annotation, callable, family, foreign_key};
 pub use entity::Entity;
 pub use fence::{Entered, Fence};
-pub use foreign_key::ForeignKeyDescriptor;
 pub use lease::LeasedCatalog;
 pub use object::{Object, ObjectDescriptor};
 pub use pg::Address;
 pub use role::{Role, Roles};
 pub use sequence::{Sequence, SequenceDescriptor};
 pub use snapshot::CatalogSnapshot;
+pub use store::{garbage, journal};

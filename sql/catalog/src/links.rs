@@ -21,7 +21,7 @@ impl CatalogSnapshot {
         self.descendants_where(table, |child| !self.omits_partition(child.id) && !self.is_other_temporary(child))
     }
     /// A table and those of its partitions in which foreign keys find their rows.
-    fn referenced_partitions(&self, table: u32) -> Vec<&Table> {
+    pub fn referenced_partitions(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |child| child.family.partition.is_some() && !self.is_detach_pending(child.id))
     }
     /// DETACH PARTITION CONCURRENTLY has begun to detach this partition, and has not finished.

@@ -15,20 +15,19 @@ use pg::{
 };
 
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor, dependency,
+    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor, cluster,
+    cluster::View,
     descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
     directory::words,
     error::SqlResult,
-    kept_names::{self, Kept, Sources},
-    name::quoted,
+    kept_names,
+    kept_names::{Kept, Sources},
+    name::{INFORMATION_SCHEMA, PG_CATALOG, quoted},
+    oids,
     sequence::Owner,
-    system::{
-        INFORMATION_SCHEMA, PG_CATALOG,
-        cluster::{self, View},
-        oids,
-    },
     table_locks::Mode,
     types::ColumnType,
+    usage::tables_using,
 };
 
 /// The kind of which a word may mean any object: `regtype`, `to_regtype`.
@@ -75,15 +74,25 @@ pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     wanted.names()
 }
 
-/// The locks of the tables that a statement, its functions and its triggers name. A dynamic statement takes its own when it runs.
+/// The locks that a dynamic statement takes before its analysis: those of the views and tables that it may name.
 pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut wanted = Wanted { dynamic: false, ..Wanted::new(sql, snapshot) };
-    wanted.follow();
+    let mut wanted = Wanted { dynamic: false, ..Wanted::new("", snapshot) };
+    wanted.text(sql);
     let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
     let views = wanted.objects.values().filter(|object| object.kind == ObjectKind::View);
     let tables =
-        wanted.tables.keys().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
+        wanted.named.iter().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
+}
+
+/// What the names in the bodies of a statement's functions mean, and those in `texts`. `callers` may be of an older catalog.
+pub fn for_routines(callers: &Names, texts: &[String], snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
+    let mut wanted = Wanted { texts: texts.to_vec(), ..Wanted::new("", snapshot) };
+    callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
+    // Arguments and the rows of triggers may have the row types of the caller's tables.
+    callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
+    wanted.follow();
+    wanted.names()
 }
 
 /// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.
@@ -177,7 +186,7 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Nam
     let mut wanted = Wanted::defining("", snapshot);
     wanted.named_by_alias(id);
     snapshot.users_of(id).for_each(|user| wanted.object(user));
-    dependency::tables_using(snapshot, id).for_each(|table| wanted.table(table));
+    tables_using(snapshot, id).for_each(|table| wanted.table(table));
     wanted.follow();
     wanted.names()
 }
@@ -214,7 +223,7 @@ pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResu
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
-    changed.iter().flat_map(|id| dependency::tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
+    changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
     wanted.follow();
     wanted.names()
 }
@@ -613,7 +622,7 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
 /// Tells `names` which columns of a table have the collation "C" or "POSIX". No other collation is stored.
 pub fn add_collations(names: &mut Names, table: &TableDescriptor) {
     for (at, (_, column)) in table.visible().enumerate() {
-        if table.annotation(crate::annotation::Topic::Collation, column.id).is_some() {
+        if table.annotation(crate::descriptor::annotation::Topic::Collation, column.id).is_some() {
             names.set_c_collation(table.id, at);
         }
     }

@@ -9,9 +9,9 @@ use pg::ObjectKind;
 use prost::Message;
 
 use crate::{
-    descriptor::PUBLIC_SCHEMA,
+    envelope::{corrupt, record_of, versioned},
     error::SqlResult,
-    record::{corrupt, record_of, versioned},
+    name::PUBLIC_SCHEMA,
 };
 
 /// An object.

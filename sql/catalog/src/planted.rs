@@ -35,6 +35,12 @@ pub enum Planted {
     TriggerWithoutLock,
     /// ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
     SkipLastCatchUp,
+    /// After the wait for a row, a statement goes on with the version of its snapshot.
+    SkipRecheck,
+    /// A row whose key another transaction has changed counts as deleted.
+    LoseMovedRow,
+    /// A row that a join gives twice is changed twice.
+    UpdateTwice,
 }
 
 /// The bug of a gateway, if it has one.

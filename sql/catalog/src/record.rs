@@ -4,22 +4,22 @@
 
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 
+pub use crate::envelope::{record_of, versioned};
 use crate::{
     descriptor::{
-        CheckDescriptor, ColumnDescriptor, Entries, Identity, IndexColumn, IndexDescriptor, SpecialIndex, SpecialKey,
-        Table, TableDescriptor,
+        CheckDescriptor, ColumnDescriptor, Entries, Identity, IndexColumn, IndexDescriptor, KeyOrder, SpecialIndex,
+        SpecialKey, Table, TableDescriptor,
+        family::{Family, FamilyRecord},
+        foreign_key::{Deferral, ForeignKeyRecord},
     },
-    error::{SqlError, SqlResult, SqlState},
-    family::{Family, FamilyRecord},
-    foreign_key::{Deferral, ForeignKeyRecord},
+    envelope::corrupt,
+    error::{SqlError, SqlResult},
     sequence::{Options, Owner, Sequence, SequenceDescriptor},
     types::{ColumnType, PgType},
 };
-
-const VERSION: u8 = 1;
 
 #[derive(Clone, PartialEq, Message)]
 struct ColumnRecord {
@@ -159,6 +159,8 @@ struct SpecialKeyRecord {
     type_oid: u32,
     #[prost(sint32, tag = "3")]
     type_mod: i32,
+    #[prost(message, required, tag = "4")]
+    order: KeyOrder,
 }
 
 impl From<&SpecialIndex> for SpecialRecord {
@@ -167,6 +169,7 @@ impl From<&SpecialIndex> for SpecialRecord {
             expr: key.expr.clone(),
             type_oid: key.column_type.pg_type.oid(),
             type_mod: key.column_type.type_mod,
+            order: key.order,
         };
         let SpecialIndex {
             id,
@@ -210,10 +213,10 @@ impl TryFrom<SpecialRecord> for SpecialIndex {
             building,
             only_pruned,
         } = record;
-        let key = |SpecialKeyRecord { expr, type_oid, type_mod }: SpecialKeyRecord| {
+        let key = |SpecialKeyRecord { expr, type_oid, type_mod, order }: SpecialKeyRecord| {
             let pg_type = PgType::from_oid(type_oid);
             let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
-            Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod } })
+            Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
         // A unique index had entries before records said so.
@@ -382,27 +385,6 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
     versioned(&record)
 }
 
-/// A record's bytes, behind the format's version.
-pub fn versioned(record: &impl Message) -> Bytes {
-    let mut out = BytesMut::with_capacity(1 + record.encoded_len());
-    out.put_u8(VERSION);
-    record.encode(&mut out).expect("a BytesMut grows");
-    out.freeze()
-}
-
-pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
-}
-
-/// The reverse; XX001 for bytes of another version, and for damaged ones.
-pub fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
-    let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
-    if *version != VERSION {
-        return Err(corrupt(format!("its format is {version}, this build knows {VERSION}")));
-    }
-    R::decode(body).map_err(|e| corrupt(e.to_string()))
-}
-
 /// A sequence's descriptor as bytes.
 pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
     let options = sequence.options;
@@ -524,10 +506,11 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
+    use crate::descriptor::{
         family::Partition,
         foreign_key::{Action, ForeignKeyDescriptor},
     };
+    use crate::envelope::VERSION;
 
     fn special_index() -> SpecialIndex {
         SpecialIndex {
@@ -535,7 +518,11 @@ mod tests {
             name: "t_lower_idx".into(),
             unique: true,
             nulls_distinct: true,
-            keys: vec![SpecialKey { expr: "lower(k)".into(), column_type: PgType::Text.plain() }],
+            keys: vec![SpecialKey {
+                expr: "lower(k)".into(),
+                column_type: PgType::Text.plain(),
+                order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true },
+            }],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
             entries: Entries::Values,

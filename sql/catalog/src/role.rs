@@ -12,8 +12,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::{
+    envelope::{record_of, versioned},
     error::SqlResult,
-    record::{record_of, versioned},
 };
 
 /// The role that every cluster has; it is always a superuser.
@@ -124,7 +124,7 @@ pub struct Role {
     /// Sessions at most, −1 for no limit. It does not bind superusers.
     #[prost(sint32, tag = "10")]
     pub connection_limit: i32,
-    /// What is kept of its password: the text of a verifier (`sql::Verifier`).
+    /// What is kept of its password: the text of a verifier (`session::Verifier`).
     #[prost(string, optional, tag = "11")]
     pub verifier: Option<String>,
     /// The password does not count after, in microseconds since 1970 UTC; `i64::MAX` for infinity.

@@ -4,9 +4,9 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use proto::Timestamp;
 
-use crate::{
+use crate::descriptor::{
+    Table, TableDescriptor,
     annotation::{Topic, WHOLE},
-    descriptor::{Table, TableDescriptor},
 };
 
 /// When a gateway has learned of the changes of one table.

@@ -1,30 +1,27 @@
-//! PostgreSQL's built-ins and its meaning of a statement, behind one door.
+//! PostgreSQL's grammar, types, functions and expressions.
 //!
 //! ```text
-//!   text ── parse ──► Parsed ── prepare ──► Statement ── run ──► rows
-//!                        Names: what the statement's names mean      Tables: the rows of the tables it reads
+//!   text ── parse ──► Parsed ── analyze ──► Statement ── (the planner) ──► eval::Scalar ── eval ──► Value
+//!                       Names: what the statement's names mean               Runtime: the session
 //! ```
 //!
-//! Behind the door stand the crates `rupg-*`: grammar, name and type resolution, types, functions, and an engine that runs a query row
-//! by row over rows in memory. What they do otherwise than PostgreSQL 15 is mended here ([`own`], [`fifteen`]); `docs/rupg.md` has what was
-//! measured. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE, message and position.
+//! The crates `rupg-*` supply the grammar, name and type resolution, and the kernels of types and functions. No other crate names
+//! them. `compat` corrects what they do otherwise than PostgreSQL 15. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE,
+//! message and position.
 //!
-//! Modules import downwards only, which a test checks:
+//! Folders import downwards only, which a test checks. The root exports their public modules.
 //!
 //! ```text
-//!   run  locks  settle  triggers  computation  probes  sieve  statements over rows
-//!   binding  restate  dependencies                          objects among each other
-//!   io  builtin  tables  definitions  display               values and objects outside of statements
-//!   calls                                                   functions of users
-//!   analysis  fold  objects  system_rows                    parsed → analysed; CREATE, ALTER, DROP
-//!   privileges  row_security  securables                    access control, decided by an `authority::Authority`
-//!   here                                                    the session, as the crates behind the door want it
-//!   own  sizes  compat  system  once  scans  lookups        what FlareDB answers otherwise than they do
-//!   leading  postponed  locators                            which rows a query needs, and when it computes its columns
-//!   host  call_scope  statement  tree  names  types  facts  data
-//!   ddl                                                     DDL as typed statements
-//!   extensions                                              what CREATE EXTENSION adds
-//!   parsed  walk  relations  views  languages  oids         grammar, PostgreSQL's own catalog
+//!   routine                    functions and triggers of users
+//!   deparse  partition         definitions as text; partition bounds
+//!   analyze                    parsed → analysed; objects, privileges, policies, constant folding
+//!   eval  aggregate  window    compiled expressions and calls
+//!   values                     text and binary forms, index keys
+//!   runtime  tree              the session as rupg sees it; the analysed tree
+//!   functions                  built-in functions of our own, and the Host
+//!   query  catalog             analysed statements; what names mean
+//!   compat  ddl  extensions    corrections of rupg; DDL as typed statements; CREATE EXTENSION
+//!   parse  oids                the grammar; object ids
 //! ```
 //!
 //! A thread that runs a statement needs a deep stack: analysis and evaluation recurse as deep as the statement is nested.
@@ -33,116 +30,90 @@
 //!
 //! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
 
-pub mod access;
-pub mod aliases;
-mod analysis;
-pub mod authority;
-pub mod binding;
-mod builtin;
-pub mod call_scope;
-mod calls;
-pub mod check_table;
-pub mod comment;
+pub mod aggregate;
+mod analyze;
+mod catalog;
 mod compat;
-pub mod computation;
-pub mod copy;
-pub mod cursor;
-pub mod databases;
-pub mod datetime;
 pub mod ddl;
-pub mod definitions;
-pub mod dependencies;
-mod display;
-pub mod domains;
-pub mod embedded_oids;
+mod deparse;
+pub mod eval;
 pub mod extensions;
-pub mod facts;
-pub mod families;
-pub mod fifteen;
-mod fold;
-mod here;
-pub mod host;
-pub mod inner;
-pub mod interrupt;
-pub mod io;
-mod json_rows;
-mod json_subscripts;
-pub mod keys;
-pub mod languages;
-mod leading;
-pub mod lexemes;
-mod lists;
-pub mod locators;
-pub mod locks;
-mod lookups;
-pub mod maintenance;
-pub mod names;
-pub mod objects;
+mod functions;
 pub mod oids;
-mod once;
-pub mod own;
-pub mod parsed;
-pub mod partition_tree;
-pub mod policy;
-mod postponed;
-mod privileges;
-pub mod probes;
-pub mod qualifiers;
-pub mod refcursors;
-mod regression;
-pub mod relations;
-mod restate;
-pub mod role;
-mod row_security;
-mod run;
-pub mod scans;
-pub mod securables;
-mod session_types;
-pub mod settings;
-mod settle;
-mod sieve;
-mod sizes;
-mod standard;
-pub mod statement;
-pub mod system;
-pub mod system_rows;
-mod tables;
-pub mod terms;
+mod parse;
+mod partition;
+mod query;
+mod routine;
+mod runtime;
 pub mod tree;
-mod trigger_functions;
-pub mod triggers;
-pub mod types;
-mod unread;
-mod views;
-mod walk;
+mod values;
+pub mod window;
 
-pub use builtin::{Builtin, CastContext};
-pub use call_scope::CallScope;
-pub use computation::Computation;
-pub use copy::Copy;
-pub use cursor::{Declare, Fetch, Motion};
-pub use databases::DatabaseStatement;
-pub use datetime::Zone;
-pub use definitions::{Altered, Shown, ShownExpression, ShownIndex};
-pub use dependencies::{Address, Dependency, DependencyKind};
-pub use facts::{Facts, User};
-pub use host::{Done, Host, NoHost, Run};
-pub use inner::{Explain, Inner, Prepare};
-pub use leading::{Leading, SortColumn};
-pub use locks::Marked;
-pub use names::{Names, NewColumn, Unique};
-pub use objects::{Defined, Object, ObjectKind};
-pub use parsed::{Kind, Parsed, TableName, WriteKind, column_name, first_parameter, parse, quoted};
-pub use role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, without_passwords};
+pub use analyze::{
+    binding, dependencies,
+    dependencies::{Address, Dependency, DependencyKind},
+    fold, objects,
+    objects::{Defined, Object, ObjectKind},
+    qualifiers, securables, system_rows,
+};
+pub use catalog::{
+    aliases, authority, datetime,
+    datetime::Zone,
+    facts,
+    facts::{Facts, User},
+    languages, names,
+    names::{Names, NewColumn, Unique},
+    relations, types,
+};
+pub use compat::fifteen;
+pub use ddl::{
+    access, comment, databases,
+    databases::DatabaseStatement,
+    policy, role,
+    role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, without_passwords},
+};
+pub use deparse::{
+    definitions,
+    definitions::{Altered, Shown, ShownExpression, ShownIndex},
+    domains, plan_text,
+};
+pub use functions::{
+    call_scope,
+    call_scope::CallScope,
+    check_table, host,
+    host::{Host, NoHost},
+    interrupt, operators, own, partition_tree,
+};
+pub use parse::{
+    copy,
+    copy::Copy,
+    cursor,
+    cursor::{Declare, Fetch, Motion},
+    inner,
+    inner::{Explain, Inner, Prepare},
+    lexemes, maintenance, parsed,
+    parsed::{Kind, Parsed, TableName, WriteKind, column_name, first_parameter, parse, quoted},
+    settings,
+};
+pub use partition::{families, partition_bounds};
+pub use query::{
+    statement,
+    statement::{Column, RowCheck, Rows, Statement},
+    system,
+};
+pub use routine::{CALL_STACK_BYTES, user_function_calls};
+pub use routine::{
+    triggers,
+    triggers::{DeferrableTrigger, Event, Operation, Timing, Trigger},
+};
+pub use runtime::Runtime;
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
-pub use scans::{Scan, Source};
-pub use sieve::Sieve;
-pub use statement::{Column, Conflict, Merged, RowCheck, Rows, Statement, Tables, Write, Written};
-pub use system::SystemColumns;
-pub use tree::Strength;
-pub use triggers::{DeferrableTrigger, Event, Firing, OldAndNew, Operation, Timing, TriggerModes};
-pub use unread::is_volatile;
+pub use tree::{Strength, is_volatile};
+pub use values::{
+    builtin::{Builtin, CastContext},
+    embedded_oids, io, keys, terms,
+};
 
 /// What may cross threads, checked by the compiler.
 const _: () = {

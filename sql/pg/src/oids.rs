@@ -33,7 +33,7 @@ pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
 
 /// Oids of the table with id 0 and its row type; each table has [`TABLE_OIDS`].
 const FIRST_TABLE: u32 = 1_000_000;
-/// A relation, its row type, the type's array; and what the engine makes for columns: expressions, a place for long values.
+/// A relation, its row type, the type's array; and what rupg makes for columns: expressions, a place for long values.
 const TABLE_OIDS: u32 = 64;
 /// Most ids of tables that oids are left for.
 const MAX_TABLES: u32 = 24_000_000;
@@ -99,13 +99,13 @@ pub fn object_of(oid: u32) -> Option<u32> {
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// The oid of the relation of PostgreSQL with this place: those that the engine has by their `pg_class.oid`, then views that
+/// The oid of the relation of PostgreSQL with this place: those that rupg has by their `pg_class.oid`, then views that
 /// are added, then PostgreSQL 15's own ([`OWN`]).
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The place of PostgreSQL 15's own relations ([`crate::relations`]) among all.
+/// The place of PostgreSQL 15's own relations ([`crate::catalog::relations`]) among all.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
 /// The reverse of [`system`]; `None` for the oid of anything else.
@@ -114,6 +114,6 @@ pub(crate) fn system_place(oid: u32) -> Option<u32> {
 }
 
 /// The oid is that of a system table.
-pub(crate) fn is_system(oid: u32) -> bool {
+pub fn is_system(oid: u32) -> bool {
     oid >= FIRST_SYSTEM
 }

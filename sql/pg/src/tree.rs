@@ -1,29 +1,23 @@
 //! An analysed statement as a tree, for a planner of its own: every name is resolved, every type decided, every cast written out.
-//!
-//! [`Statement::settled`] gives the tree of one run: parameters, the session's settings and the time have become constants.
 
-use std::collections::BTreeSet;
-
-use rupg_analyze::{Cte, Write, WriteKind};
+use rupg_analyze::{Write, WriteKind};
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::LockClauseStrength;
 use rupg_types::{Value, oid};
 
 pub use rupg_analyze::{
-    Aggref, BoolOp, BoolTest, Case, Column, Expr, ExprKind, FrameBound, FrameExclusion, FrameMode, FromFunction,
-    FromItem, Func, FuncForm, JoinKind, NullTreatment, Query, Relation, SetKind, SetOp, SetTree, SortGroup, SubLink,
-    SubLinkKind, Target, Var, WindowClause, WindowFunc,
+    Aggref, BoolOp, BoolTest, Case, CastForm, Column, Cte, CteRef, Expr, ExprKind, Frame, FrameBound, FrameExclusion,
+    FrameMode, FromFunction, FromItem, Func, FuncForm, Join, JoinKind, JoinRow, MatchKind, MergeCommand, NullTreatment,
+    Query, Relation, SetKind, SetOp, SetTree, SortGroup, SubLink, SubLinkKind, TableSample, Target, Var, WindowClause,
+    WindowFunc, Write as WriteClause, expand_grouping_sets,
 };
 
-pub use crate::compat::wait_policy::WaitPolicy;
 use crate::{
-    compat::wait_policy,
-    extensions,
-    oids::object_of,
-    own,
-    statement::{Rows, Statement},
-    walk::{clauses, row_checks, visit},
+    compat::wait_policy, extensions, functions::own, oids::object_of, parse::walk::visit, query::statement::Statement,
 };
+pub use crate::{compat::wait_policy::WaitPolicy, parse::walk::clauses as write_clauses};
+
+pub use crate::parse::walk::visit as visit_queries;
 
 /// How often a function gives the same value for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +41,12 @@ pub struct Function {
     pub volatility: Volatility,
     /// It asks the session, or is one of a user: only a [`crate::Host`] can run it.
     pub asks: bool,
+    /// `pg_proc.proisstrict`
+    pub strict: bool,
+    /// `pg_proc.proleakproof`
+    pub leakproof: bool,
+    /// `pg_proc.procost`, in units of one simple operator.
+    pub cost: f64,
 }
 
 /// The function with an oid of a tree.
@@ -58,7 +58,20 @@ pub fn function(oid: u32) -> Option<Function> {
         _ => Volatility::Volatile,
     };
     let asks = own::asks(oid) || (object_of(oid).is_some() && !extensions::is_native(oid));
-    Some(Function { body: row.src, name: row.name, volatility, asks })
+    Some(Function {
+        body: row.src,
+        name: row.name,
+        volatility,
+        asks,
+        strict: row.strict,
+        leakproof: row.leakproof,
+        cost: row.cost.into(),
+    })
+}
+
+/// The declared type of a function's first argument.
+pub fn first_argument_type(function: u32) -> Option<u32> {
+    builtin::proc_by_oid(function)?.argtypes.first().copied()
 }
 
 /// The name of the operator that a function is behind.
@@ -93,52 +106,34 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
     inner.fold(own, |(volatility, asks), (other, others)| (volatility.max(other), asks || others))
 }
 
-/// Writes the parameters of a run into the expressions of a query, as constants.
-pub(crate) fn put_parameters(query: &mut Query, parameters: &[Value]) {
-    query.each_expr_mut(0, &mut |expr, _| put_in(expr, parameters));
-}
-
-/// The same in a copy of an expression.
-pub(crate) fn with_parameters(expr: &Expr, parameters: &[Value]) -> Expr {
-    let mut expr = expr.clone();
-    put_in(&mut expr, parameters);
-    expr
-}
-
-fn put_in(expr: &mut Expr, parameters: &[Value]) {
-    expr.each_mut(0, &mut |expr, _| {
-        if let ExprKind::Param(number) = expr.kind
-            && let Some(value) = number.checked_sub(1).and_then(|at| parameters.get(at))
-        {
-            expr.kind = ExprKind::Const(value.clone());
-        }
-        false
-    });
-}
-
 impl Statement {
     /// Makes the statement's functions known to [`function`] on this thread. Reading or writing a value makes the thread forget them.
     pub fn recall_functions(&self) {
-        crate::types::use_names(&self.names);
+        crate::catalog::types::use_names(&self.names);
     }
+}
 
-    /// The clauses of a write read no table but the one that is written.
-    pub fn settles_alone(&self) -> bool {
-        let mut all = clauses(&self.query).chain(row_checks(&self.query).flat_map(|(_, check)| clauses(check)));
-        !all.any(|query| query.exprs().into_iter().any(has_subquery))
-    }
+/// It gives another value each time, or a subquery of it does.
+pub fn is_volatile(expr: &Expr) -> bool {
+    let others = expr.find(0, &mut |expr, _| match &expr.kind {
+        ExprKind::SubLink(link) => gives_others(&link.query).then_some(()),
+        _ => None,
+    });
+    others.is_some() || behaviour(expr).0 == Volatility::Volatile
+}
 
-    /// It reads a table that no plan of columns knows: what statements in WITH have given, or one that functions ask for.
-    pub fn is_plain(&self) -> bool {
-        let mut plain = self.query.ctes.iter().all(|cte| cte.write.is_none());
-        visit(&self.query, &mut |query| {
-            // Only the row engine keeps the order of conditions in a write through a view with `security_barrier`.
-            plain &= query.barrier.is_empty();
-            plain &= marked_subqueries(query).next().is_none();
-            plain &= query.relations.iter().all(|relation| relation.cte.as_ref().is_none_or(|cte| cte.write.is_none()));
-        });
-        plain
-    }
+/// The query only computes one row of expressions: it has no other clause, no subquery and no set-returning call.
+pub(crate) fn is_select_list(query: &Query) -> bool {
+    query.relations.is_empty()
+        && query.write.is_none()
+        && query.ctes.is_empty()
+        && !query.grouped
+        && query.windows.is_empty()
+        && query.sort.is_empty()
+        && query.distinct.is_empty()
+        && query.exprs().len() == query.targets.len()
+        && !query.has_target_srfs()
+        && !query.targets.iter().any(|target| has_subquery(&target.expr))
 }
 
 /// It gives other rows each time it runs.
@@ -150,36 +145,8 @@ pub fn gives_others(query: &Query) -> bool {
     others
 }
 
-/// The WITH queries whose rows a parallel plan must keep, by name: they may be read more than once, and two runs may differ.
-pub fn unrepeatable_ctes(query: &Query) -> BTreeSet<String> {
-    let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());
-    each_reader(query, false, &mut |name, inner, is_rescanned| {
-        if (!seen.insert(name.to_owned()) || is_rescanned) && (gives_others(inner) || depends_on_order(inner)) {
-            found.insert(name.to_owned());
-        }
-    });
-    found
-}
-
-/// Calls `see` for each place that reads a WITH query, with whether a correlated subquery around that place reads it again.
-pub(crate) fn each_reader(query: &Query, is_rescanned: bool, see: &mut impl FnMut(&str, &Query, bool)) {
-    for relation in &query.relations {
-        let Some(inner) = &relation.subquery else { continue };
-        relation.cte.iter().for_each(|cte| see(&cte.name, inner, is_rescanned && !reads_outer(inner)));
-        each_reader(inner, is_rescanned || (relation.lateral && reads_outer(inner)), see);
-    }
-    for expr in query.exprs() {
-        expr.find(0, &mut |expr, depth| {
-            if let (ExprKind::SubLink(link), 0) = (&expr.kind, depth) {
-                each_reader(&link.query, is_rescanned || reads_outer(&link.query), see);
-            }
-            None::<()>
-        });
-    }
-}
-
 /// The rows of a query may depend on the order in which its input arrives.
-fn depends_on_order(query: &Query) -> bool {
+pub fn depends_on_order(query: &Query) -> bool {
     let mut is_sensitive = |expr: &Expr, _| {
         let ExprKind::Agg(call) = &expr.kind else { return None };
         match function(call.oid).map(|known| known.name) {
@@ -224,34 +191,6 @@ pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength, WaitPolicy
     query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength), wait_policy::split(mark.strength).1))
 }
 
-/// The views and subqueries that a query's locking clause covers.
-pub(crate) fn marked_subqueries(query: &Query) -> impl Iterator<Item = &Query> {
-    query.row_marks.iter().filter_map(|mark| query.relations[mark.relation].subquery.as_deref())
-}
-
-/// Calls `change` for the queries inside of a query that lock rows, in a fixed order.
-pub fn each_locking(query: &mut Query, change: &mut dyn FnMut(&mut Query)) {
-    fn inner(query: &mut Query, change: &mut dyn FnMut(&mut Query)) {
-        each_locking(query, change);
-        if !query.row_marks.is_empty() {
-            change(query);
-        }
-    }
-    query
-        .relations
-        .iter_mut()
-        .filter_map(|relation| relation.subquery.as_deref_mut())
-        .for_each(|part| inner(part, change));
-    for expr in query.exprs_mut() {
-        expr.each_mut(0, &mut |expr, depth| {
-            if let (ExprKind::SubLink(link), 0) = (&mut expr.kind, depth) {
-                inner(&mut link.query, change);
-            }
-            false
-        });
-    }
-}
-
 /// It reads columns of the queries around it.
 pub fn reads_outer(query: &Query) -> bool {
     query.all_exprs(0).into_iter().any(|(expr, depth)| {
@@ -263,37 +202,9 @@ pub fn reads_outer(query: &Query) -> bool {
     })
 }
 
-/// A query that gives these rows, in the place of one with the same columns.
-pub fn of_rows(rows: Rows, query: &Query) -> Query {
-    let shown: Vec<&Target> = query.targets.iter().filter(|target| !target.junk).collect();
-    let constant = |(value, target): (Value, &&Target)| Expr { kind: ExprKind::Const(value), ..target.expr.clone() };
-    let values = rows.into_iter().map(|row| row.into_iter().zip(&shown).map(constant).collect()).collect();
-    let columns = shown.iter().map(|target| column(&target.name, target.expr.ty, target.expr.typmod)).collect();
-    let target = |(at, target): (usize, &&Target)| {
-        let attnum = i16::try_from(at + 1).unwrap_or(i16::MAX);
-        let kind = ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 });
-        Target { expr: Expr { kind, ..target.expr.clone() }, ..(**target).clone() }
-    };
-    Query {
-        targets: shown.iter().enumerate().map(target).collect(),
-        relations: vec![Relation { values: Some(values), ..given(columns) }],
-        from: vec![FromItem::Relation(0)],
-        ..Query::default()
-    }
-}
-
 /// A column of a result that has no name.
-pub(crate) fn target(expr: Expr) -> Target {
+pub fn target(expr: Expr) -> Target {
     Target { name: String::new(), expr, origin: None, junk: false }
-}
-
-/// The relations that a set operation combines, from left to right.
-pub(crate) fn set_leaves(op: &SetOp) -> Vec<usize> {
-    let side = |side: &SetTree| match side {
-        SetTree::Op(op) => set_leaves(op),
-        SetTree::Leaf(at) => vec![*at],
-    };
-    [side(&op.left), side(&op.right)].concat()
 }
 
 /// A column of a table or of rows that are made.
@@ -319,28 +230,8 @@ pub fn given(columns: Vec<Column>) -> Relation {
     }
 }
 
-/// It reads nothing: no column, no row of a subquery, no other place of its statement.
-pub(crate) fn is_closed(expr: &Expr) -> bool {
-    let open = matches!(
-        expr.kind,
-        ExprKind::Var(_)
-            | ExprKind::Param(_)
-            | ExprKind::SubLink(_)
-            | ExprKind::SubColumn(_)
-            | ExprKind::Agg(_)
-            | ExprKind::Window(_)
-            | ExprKind::Grouping(_)
-            | ExprKind::PlaceHolder(_)
-            | ExprKind::CaseTest
-            | ExprKind::DomainValue
-            | ExprKind::CurrentOf(_)
-    ) || matches!(&expr.kind, ExprKind::Func(call) if call.retset);
-    !open && expr.children().into_iter().all(is_closed)
-}
-
-/// `pg_attribute.attnum` of two system columns.
+/// `pg_attribute.attnum` of `xmin`.
 pub(crate) const XMIN: i16 = -2;
-pub(crate) const XMAX: i16 = -4;
 
 /// The expression is this column of the first relation of the query `depth` levels up.
 pub(crate) fn is_system_column(expr: &Expr, depth: usize, attnum: i16) -> bool {
@@ -357,7 +248,7 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 
-/// A write of `table` without rows, whose RETURNING is `query`. The engine runs RETURNING over given rows.
+/// A write of `table` without rows, whose RETURNING is `query`.
 pub(crate) fn over_given(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
@@ -398,41 +289,21 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
 
 /// A relation of one row, whose one column is false. A table with row security is joined with a gate on its policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
-    /// The policies are a condition like any other.
-    Filter,
-    /// No other condition may be tested before the policies.
-    Barrier,
-}
+pub struct Gate;
 
 impl Gate {
-    /// No statement can say these names.
-    fn name(self) -> &'static str {
-        match self {
-            Gate::Filter => "\0filter",
-            Gate::Barrier => "\0barrier",
-        }
-    }
+    /// No statement can say this name.
+    const NAME: &str = "\0policies";
 
     /// The gate that an item of FROM is, with its place among `relations`.
     pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, Gate)> {
         let FromItem::Relation(at) = item else { return None };
-        let gate = [Gate::Filter, Gate::Barrier].into_iter().find(|gate| relations[*at].name == gate.name())?;
-        Some((*at, gate))
+        (relations[*at].name == Gate::NAME).then_some((*at, Gate))
     }
 
-    /// The query has a barrier somewhere.
-    pub(crate) fn has_barrier(query: &Query) -> bool {
-        let mut found = false;
-        visit(query, &mut |query| {
-            found |= query.relations.iter().any(|relation| relation.name == Gate::Barrier.name())
-        });
-        found
-    }
-
-    pub(crate) fn relation(self) -> Relation {
+    pub(crate) fn relation() -> Relation {
         let column = Column { name: String::new(), ty: oid::BOOL, typmod: -1, not_null: false };
         let values = Some(vec![vec![Expr::new(ExprKind::Const(Value::Bool(false)), column.ty)]]);
-        Relation { name: self.name().to_owned(), values, ..given(vec![column]) }
+        Relation { name: Gate::NAME.to_owned(), values, ..given(vec![column]) }
     }
 }

@@ -1,9 +1,9 @@
 //! What a login reads from the catalog: the login rules, and a verifier.
 #![no_main]
 
-#[path = "../../../sql/src/login/rules.rs"]
+#[path = "../../../sql/session/src/login/rules.rs"]
 mod rules;
-#[path = "../../../sql/src/login/verifier.rs"]
+#[path = "../../../sql/session/src/login/verifier.rs"]
 mod verifier;
 
 libfuzzer_sys::fuzz_target!(|input: &str| {

@@ -12,16 +12,20 @@ use futures::future::BoxFuture;
 use history::Level;
 
 #[cfg(feature = "sql")]
-use crate::sql::{self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Schema, Seats, Sessions};
+use crate::sql::{self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Schema, Seats, Sessions, Warehouse};
 use crate::{
-    changes::{self, Changes},
+    changes::{
+        Changes, {self},
+    },
     cluster::{
         Cluster, Settings, Software,
         nodes::{Bare, HASTY_GC, Nodes},
         stores::Stores,
     },
     coverage::Coverage,
-    faults::{self, Fault, Victim},
+    faults::{
+        Fault, Victim, {self},
+    },
     runtime::{NodeIndex, Owner, World},
     workload::{
         Seat, Workload,
@@ -30,7 +34,9 @@ use crate::{
         blocks::Blocks,
         guard::Guard,
         large::Large,
-        past::{self, Past},
+        past::{
+            Past, {self},
+        },
         register::Register,
         space::Doors,
     },
@@ -108,6 +114,9 @@ pub enum Kind {
     /// Gateways, a table in use while its columns, trigger, privileges and partitions change.
     #[cfg(feature = "sql")]
     Migrations,
+    /// Gateways, joins, triggers, spills and re-checks of the executor.
+    #[cfg(feature = "sql")]
+    Warehouse,
 }
 
 /// All that this build has.
@@ -141,6 +150,8 @@ pub const KINDS: &[Kind] = &[
     Kind::Indexed,
     #[cfg(feature = "sql")]
     Kind::Migrations,
+    #[cfg(feature = "sql")]
+    Kind::Warehouse,
 ];
 
 impl Kind {
@@ -158,6 +169,8 @@ impl Kind {
             Kind::SqlRegister | Kind::SqlBank | Kind::Schema | Kind::Family | Kind::Seats | Kind::Migrations => {
                 ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT)
             }
+            #[cfg(feature = "sql")]
+            Kind::Warehouse => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::Advisory => ([faults::USUAL, &[Fault::LongExile; 3]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
@@ -246,6 +259,8 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         }
         #[cfg(feature = "sql")]
         Kind::Migrations => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Migrations>>()),
+        #[cfg(feature = "sql")]
+        Kind::Warehouse => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Warehouse>>()),
         #[cfg(feature = "sql")]
         Kind::Family => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Family>>()),
         #[cfg(feature = "sql")]

@@ -11,7 +11,7 @@ const USAGE: &str = "usage: ./dev diff [--fast] [ARGUMENTS]
   --position N     only this statement of each round, as a difference names it
   --workers N      so many FlareDB processes at a time (2)
   --replay FILE    the scripts of a file instead, as differences are printed
-  --columns        queries over columns, as if all tables were large
+  --columnar MODE  auto, force or off: the setting flaredb.columnar, also for programs (auto)
   --control        PostgreSQL in FlareDB's place: what differs then is the generator's fault
 
   --programs N             so many whole programs instead, one for each seed from --seed on
@@ -67,7 +67,7 @@ async fn main() -> anyhow::Result<ExitCode> {
 }
 
 /// Returns whether a program has failed.
-async fn run_programs(Arguments { programs, settings, workers, .. }: &Arguments) -> anyhow::Result<bool> {
+async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &Arguments) -> anyhow::Result<bool> {
     let checks_integrity = !programs.skips_integrity_check;
     if let Some(file) = &programs.replay {
         let differ = program::replay_programs(&std::fs::read_to_string(file)?, checks_integrity).await?;
@@ -82,7 +82,8 @@ async fn run_programs(Arguments { programs, settings, workers, .. }: &Arguments)
         }
         return Ok(false);
     }
-    let options = program::Options { workers: *workers, checks_integrity, shows_known: programs.shows_known };
+    let columnar = if let Subject::FlareDb(mode) = *subject { mode } else { "auto" };
+    let options = program::Options { columnar, workers: *workers, checks_integrity, shows_known: programs.shows_known };
     let summary = program::compare_programs(seeds, options, &|script| println!("{script}")).await?;
     // As comments, so that the whole output can be replayed.
     summary.to_string().lines().for_each(|line| println!("-- {line}"));
@@ -93,7 +94,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let settings = Settings { seeds: 1..u64::MAX, statements: 10_000, position: None };
     let mut parsed = Arguments {
         settings,
-        subject: Subject::FlareDb,
+        subject: Subject::FlareDb("auto"),
         workers: 2,
         replay: None,
         programs: ProgramArguments::default(),
@@ -104,7 +105,11 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
         let number = |value: String| value.parse::<u64>().map_err(|_| format!("{name}: not a number: {value}"));
         match name.as_str() {
             "--control" => parsed.subject = Subject::Control,
-            "--columns" => parsed.subject = Subject::Columns,
+            "--columnar" => {
+                let wanted = value()?;
+                let mode = ["auto", "force", "off"].into_iter().find(|mode| *mode == wanted);
+                parsed.subject = Subject::FlareDb(mode.ok_or("--columnar: not auto, force or off")?);
+            }
             "--statements" => statements = Some(number(value()?)?),
             "--seed" => parsed.settings.seeds = number(value()?)?..u64::MAX,
             "--seeds" => parsed.settings.seeds = range(&value()?)?,

@@ -18,10 +18,8 @@ use crate::{cluster::Cluster, postgres::Postgres};
 /// What is compared with PostgreSQL.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject {
-    /// The binary under test.
-    FlareDb,
-    /// The same, with queries over columns as if all tables were large.
-    Columns,
+    /// The binary under test, with this value of `flaredb.columnar`.
+    FlareDb(&'static str),
     /// PostgreSQL itself, made to plan otherwise. What differs then is the generator's fault: a statement whose answer is not certain.
     Control,
 }
@@ -30,9 +28,6 @@ pub enum Subject {
 const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off -c enable_bitmapscan=off \
                            -c enable_mergejoin=off -c enable_material=off -c jit=off \
                            -c plan_cache_mode=force_generic_plan";
-
-/// Has queries run over columns.
-const COLUMNS: &str = "-c flaredb.compute_by=columns";
 
 /// A server goes on with a statement that a client does not wait for any more, so it has to end by itself.
 const LIMIT: &str = "-c statement_timeout=20s";
@@ -46,7 +41,7 @@ impl Servers {
     async fn start(subject: Subject, workers: usize) -> Servers {
         let launch = |_| Cluster::launch(1);
         let clusters: Vec<Cluster> = match subject {
-            Subject::FlareDb | Subject::Columns => (0..workers).map(launch).collect(),
+            Subject::FlareDb(_) => (0..workers).map(launch).collect(),
             Subject::Control => Vec::new(),
         };
         let postgres = Postgres::start();
@@ -66,9 +61,8 @@ impl Servers {
         let other = self.postgres.connection(&other);
         let own = || self.clusters[worker].nodes()[0].connection();
         let (second, options) = match subject {
-            Subject::FlareDb => (own(), ""),
-            Subject::Columns => (own(), COLUMNS),
-            Subject::Control => (other, OTHER_PLANS),
+            Subject::FlareDb(columnar) => (own(), format!("-c flaredb.columnar={columnar}")),
+            Subject::Control => (other, OTHER_PLANS.to_owned()),
         };
         let encoder = Encoder::connect(&connection).await?;
         let flaredb = Engine::connect(format!("{second} options='{LIMIT} {options}'")).await?;

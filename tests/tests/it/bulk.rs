@@ -120,7 +120,7 @@ async fn blocks_follow_a_leadership_transfer() {
     let client = node.connect().await.unwrap();
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=3_000).await.unwrap();
-    rows(&client, "COMMIT; SET flaredb.compute_by = columns").await;
+    rows(&client, "COMMIT; SET flaredb.columnar = force").await;
     assert_eq!(rows(&client, "SELECT count(s) FROM t").await, "3000");
     wait::until("every store has led the table, and has its block", Duration::from_secs(120), || async {
         let (stores, regions) = (node.ctl(&["store", "list"])?, node.ctl(&["region", "list", "--table", "t"])?);
@@ -163,14 +163,18 @@ async fn statistics_come_by_themselves_and_change_plans() {
     let client = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "BEGIN; CREATE TABLE big (id int PRIMARY KEY, n int, s text); CREATE TABLE small AS SELECT 3 AS n")
         .await;
-    copy(&client, "big", 1..=3_000).await.unwrap();
+    copy(&client, "big", 1..=10_000).await.unwrap();
     rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
-    let plan = async |condition: &str| rows(&client, &format!("EXPLAIN SELECT count(*) FROM big {condition}")).await;
+    rows(&client, "SET flaredb.columnar = off; SELECT count(*) FROM small").await;
+    // One statement, because its planning starts the analysis.
+    let explain = "EXPLAIN SELECT * FROM big a WHERE n IN (1, 2, 3) UNION ALL SELECT * FROM big b WHERE s > '1' \
+                   UNION ALL SELECT c.* FROM big c, small x, small y WHERE c.id = x.n + y.n";
     let choices = async || {
-        let by_index =
-            [plan("WHERE n = 3").await.contains("by common"), plan("WHERE s > '1'").await.contains("by rare")];
-        let join = plan("JOIN small USING (n)").await;
-        (by_index, join.find("RegionScan: small") < join.find("RegionScan: big"))
+        let plan = rows(&client, explain).await;
+        (
+            [plan.contains("using common on big a"), plan.contains("using rare on big b")],
+            plan.contains("using big_pkey on big c"),
+        )
     };
     assert_eq!(choices().await, ([true, false], false), "without statistics");
     tests::wait::until("the plans follow the statistics", tests::cluster::READY_LIMIT, || async {
@@ -240,7 +244,7 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     let cluster = Cluster::start_ready(1).await;
     let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
     let insert = |value: &str| format!("INSERT INTO t SELECT g, {value} FROM generate_series(1, 20000) g");
-    rows(&client, "SET flaredb.compute_by = columns; CREATE TABLE witness ()").await;
+    rows(&client, "SET flaredb.columnar = force; CREATE TABLE witness ()").await;
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE CHECK (n > 0))").await;
     for (value, code) in [("g % 19999 + 1", "23505"), ("20000 - g", "23514"), ("nullif(g, 19000)", "23502")] {
         assert_eq!(refusal(&client, &insert(value)).await, code);
@@ -256,16 +260,16 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM u").await, "40000|0");
 }
 
-/// Columns have no form for this NaN. The row engine must not run a statement again that has written rows already.
+/// Columns have no form for this NaN. The row plan must take over before any row is written.
 #[tokio::test]
 async fn an_insert_that_columns_give_up_late_writes_no_row_twice() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    rows(&client, "SET flaredb.compute_by = columns; CREATE TABLE t (n numeric(7, 1)); INSERT INTO t VALUES (0)").await;
+    rows(&client, "SET flaredb.columnar = force; CREATE TABLE t (n numeric(7, 1)); INSERT INTO t VALUES (0)").await;
     let values = "(CASE WHEN g = 20000 THEN 'NaN' ELSE g::text END)::numeric(7, 1)";
     let inserted =
         client.execute(&format!("INSERT INTO t SELECT {values} FROM generate_series(1, 20000) g"), &[]).await;
-    assert_eq!(rows(&client, "SELECT count(*) - 1 FROM t").await, inserted.unwrap_or(0).to_string());
+    assert_eq!((inserted.unwrap(), &*rows(&client, "SELECT count(*) - 1 FROM t").await), (20_000, "20000"));
 }
 
 #[tokio::test]
@@ -298,7 +302,7 @@ async fn sizes_and_the_progress_of_an_index_are_real() {
 async fn statistics_skip_blocks_but_not_their_newer_rows() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    rows(&client, "SET flaredb.compute_by = 'columns'").await;
+    rows(&client, "SET flaredb.columnar = 'force'").await;
     let made = "g AS id, g::int8 * 2 AS n, date '2000-01-01' + g / 100 AS day, (g / 4.0)::numeric(12, 2) AS price";
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int8, day date, price numeric(12, 2))").await;
     rows(&client, &format!("INSERT INTO t SELECT {made} FROM generate_series(1, 70000) g")).await;
@@ -314,7 +318,7 @@ async fn statistics_skip_blocks_but_not_their_newer_rows() {
         let query = format!("SELECT count(*), sum(id) FROM t WHERE {condition}");
         assert_eq!(rows(&client, &query).await, expected, "{condition}");
         let plan = rows(&client, &format!("EXPLAIN ANALYZE {query}")).await;
-        let scan = plan.lines().find(|line| line.contains("Scan")).unwrap_or_default();
+        let scan = plan.lines().find(|line| line.contains("RegionScan")).unwrap_or_default();
         let read = scan.rsplit_once("rows=").and_then(|(_, rest)| rest.split([' ', ')']).next()?.parse::<u32>().ok());
         assert!(read.is_some_and(|read| read < 20_000), "{plan}");
     }

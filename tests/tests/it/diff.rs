@@ -15,7 +15,7 @@ async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report
 /// A short run; `./dev diff` takes other seeds, and counts it as a failure, too, when a statement ends in an error that it should not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_touch_the_same_rows() {
-    for subject in [Subject::FlareDb, Subject::Columns] {
+    for subject in ["auto", "force"].map(Subject::FlareDb) {
         let report = compare(3..5, 1_500, subject).await;
         let wrong = report.wrong_rows();
         assert!(wrong.is_empty(), "{subject:?}: {}\n{}", wrong.join("\n"), report.summary());
@@ -28,7 +28,7 @@ async fn mended_differences_stay_mended() {
     let scripts = folder.map(|file| std::fs::read_to_string(file.expect("an entry").path()).expect("a script"));
     let scripts: Vec<String> = scripts.collect();
     assert!(!scripts.is_empty(), "there are scripts");
-    for subject in [Subject::FlareDb, Subject::Columns] {
+    for subject in ["auto", "force"].map(Subject::FlareDb) {
         let differ = compare_scripts(&scripts.join("\n\n"), subject).await.expect("the scripts run");
         assert!(differ.is_empty(), "{subject:?}: {}", differ.join("\n"));
     }
@@ -44,7 +44,7 @@ async fn every_answer_is_certain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_programs_differ_only_in_known_kinds() {
-    let options = program::Options { workers: 2, checks_integrity: true, shows_known: false };
+    let options = program::Options { workers: 2, checks_integrity: true, shows_known: false, columnar: "auto" };
     let seeds = [1, 2, 3, 4, 6, 7, 11, 12, 13, 14, 17, 18, 19, 21, 23, 24, 26, 30, 31, 34];
     let summary = program::compare_programs(seeds.into_iter(), options, &|_| {}).await.expect("the servers start");
     assert!(summary.failures.is_empty(), "{}\n{summary}", summary.failures.join("\n"));

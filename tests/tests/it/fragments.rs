@@ -1,4 +1,4 @@
-//! Filters, top-n and partial aggregates on the stores of other nodes (`sql::query::scan::fragment`).
+//! Filters, top-n and partial aggregates on the stores of other nodes (`columnar::scan::fragment`).
 
 use tests::cluster::{Cluster, refusal, rows};
 use tokio_postgres::Client;
@@ -39,8 +39,8 @@ const QUERIES: [(&str, &str); 14] = [
 /// The bytes of the pages that a scan of one column has got.
 async fn bytes_read(client: &Client) -> u64 {
     let plan = rows(client, "EXPLAIN ANALYZE SELECT max(n) FROM t").await;
-    let scan = plan.lines().find(|line| line.contains("RegionScan"));
-    scan.and_then(|line| line.split_once(" bytes=")?.1.split(' ').next()?.parse().ok()).expect(&plan)
+    let mut scan = plan.lines().skip_while(|line| !line.contains("RegionScan"));
+    scan.find_map(|line| line.split_once("Actual Bytes: ")?.1.parse().ok()).expect(&plan)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,10 +50,11 @@ async fn stores_send_less_and_the_answers_stay() {
     for statement in SETUP {
         rows(&by_rows, statement).await;
     }
+    rows(&by_rows, "SET flaredb.columnar = off").await;
     let mut gateways = Vec::new();
     for node in cluster.nodes() {
         gateways.push(node.connect().await.unwrap());
-        rows(&gateways[gateways.len() - 1], "SET flaredb.compute_by = columns").await;
+        rows(&gateways[gateways.len() - 1], "SET flaredb.columnar = force").await;
     }
     for (query, on_stores) in QUERIES {
         let plan = rows(&gateways[0], &format!("EXPLAIN {query}")).await;

@@ -17,13 +17,10 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     let (greedy, modest) = (node.connect().await.unwrap(), node.connect().await.unwrap());
     rows(&modest, "CREATE TABLE t (id int); BEGIN; INSERT INTO t VALUES (1)").await;
     for sql in [
-        "WITH RECURSIVE r (n, s) AS (SELECT 1, repeat('x', 100000) UNION ALL SELECT n + 1, s FROM r WHERE n < 10000) SELECT count(s) FROM r",
+        "SELECT cardinality(ARRAY(SELECT repeat('x', 100000) || n FROM generate_series(1, 10000) AS n))",
         "SELECT cardinality(array_agg(repeat('x', 100000) || n)) FROM generate_series(1, 10000) AS n",
         "SELECT length(string_agg(repeat(n::text, 5000), '')) FROM generate_series(1, 40000) AS n",
         "SELECT length(repeat('x', 900000000))",
-        "SELECT generate_series(1, 20000000)",
-        "SELECT generate_series(1, 20000000) ORDER BY 1 LIMIT 1",
-        "SELECT generate_series('2000-01-01'::timestamp, '2000-08-01', '1 second')",
         "SELECT length(replace(repeat('x', 20000), 'x', repeat('y', 30000)))",
         "SELECT length(format('%*s', 600000000, 'x'))",
         "SELECT cardinality(array_fill(1, ARRAY[20000000]))",
@@ -37,6 +34,34 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     assert_eq!(rows(&greedy, "SELECT length(repeat('x', 9000000)) FROM t").await, "9000000");
     assert_eq!(rows(&greedy, "SELECT generate_series(1, 20000000) LIMIT 1").await, "1");
     assert_eq!(rows(&greedy, "SELECT length(replace(repeat('x', 20000), 'z', repeat('y', 30000)))").await, "20000");
+}
+
+#[tokio::test]
+async fn rows_beyond_the_memory_stream_or_spill() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    rows(
+        &client,
+        "CREATE VIEW wide AS SELECT n, n || repeat('x', 4000) AS s FROM generate_series(1, 40000) n OFFSET 0",
+    )
+    .await;
+    let recursion = "WITH RECURSIVE r (n, s) AS (SELECT 1, repeat('x', 100000) UNION ALL SELECT n + 1, s FROM r WHERE n < 6000) SELECT count(s) FROM r";
+    for (sql, expected) in [
+        (recursion, "6000"),
+        ("SELECT generate_series(1, 2000000) ORDER BY 1 LIMIT 1", "1"),
+        (
+            "SELECT generate_series('2000-01-01'::timestamp, '2000-08-01', '1 second') OFFSET 86400 LIMIT 1",
+            "2000-01-02 00:00:00",
+        ),
+        // The columnar engine's hash table does not fit, and the executor's spills.
+        ("SET flaredb.columnar = force; SELECT count(*) FROM wide a JOIN wide b ON a.n = b.n AND a.s <= b.s", "40000"),
+    ] {
+        assert_eq!(rows(&client, sql).await, expected, "{sql}");
+        let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
+        assert!(peak <= 512, "{peak} MiB after {sql}");
+    }
 }
 
 #[tokio::test]

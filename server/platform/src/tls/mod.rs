@@ -15,7 +15,10 @@ use std::{
 
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
@@ -85,9 +88,9 @@ struct Loaded {
 type Version = (u64, u64, i64, i64);
 
 /// A connection after the server's side of a handshake.
-pub struct Accepted {
+pub struct Accepted<S> {
     /// The connection.
-    pub stream: server::TlsStream<TcpStream>,
+    pub stream: server::TlsStream<S>,
     /// Of the client's verified certificate, if the client has shown one.
     pub subject: Option<Subject>,
     /// Binds the proof of a password to the server's certificate.
@@ -116,7 +119,11 @@ impl Tls {
     }
 
     /// The server's side of a handshake; `protocol` is the port's ALPN name. A client certificate is optional, but a wrong one fails.
-    pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Accepted> {
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        protocol: &[u8],
+    ) -> io::Result<Accepted<S>> {
         let loaded = self.current();
         let mut config = loaded.server.clone();
         config.alpn_protocols = vec![protocol.to_vec()];

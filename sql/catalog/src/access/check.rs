@@ -2,13 +2,13 @@
 
 use super::{Class, Securable, all_privileges, default_acl};
 use crate::{
-    CatalogSnapshot, SequenceDescriptor, TableDescriptor,
-    acl::{self, Held, PUBLIC, Privileges},
+    CatalogSnapshot, SequenceDescriptor, TableDescriptor, acl,
+    acl::{Held, PUBLIC, Privileges},
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
+    oids,
     protection::{Policy, SHARED},
     role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA},
-    system::oids,
 };
 
 /// 42501.

@@ -9,14 +9,14 @@ use pg::{
 
 use super::Class;
 use crate::{
-    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
-    acl::{self, Acl, PUBLIC, Privileges},
+    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor, acl,
+    acl::{Acl, PUBLIC, Privileges},
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
-    names,
+    name::PG_CATALOG,
+    names, oids,
     protection::{Protection, ProtectionKey, SHARED},
     role::{DATABASE_OWNER, POSTGRES_OID},
-    system::{PG_CATALOG, oids},
 };
 
 /// System relations that PUBLIC may not read.

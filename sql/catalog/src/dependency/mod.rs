@@ -16,12 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use closure::Closure;
 pub use of_table::{PartitionMember, partition_members};
 use pg::{
-    Dependency, DependencyKind, ObjectKind,
+    Dependency, DependencyKind,
     dependencies::{PG_EXTENSION, PG_NAMESPACE},
-    oids::{object_of, table_of},
+    oids::object_of,
 };
 
-use crate::{Address, CatalogSnapshot, Entity, Sequence, Table, name::quoted, system::oids};
+pub use crate::usage::tables_using;
+use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 
 /// The dependencies of the tables, sequences and objects with these ids, and of their parts.
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
@@ -141,24 +142,4 @@ impl<'a> Graph<'a> {
         ids.extend(tables_using(catalog, id).map(|table| table.id));
         ids
     }
-}
-
-/// The tables whose columns or expressions may use the table, sequence or object with this id.
-pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = &Table> {
-    // A bound text names a type or an operator class with its schema.
-    let is_named = |kind| matches!(kind, ObjectKind::Type | ObjectKind::View | ObjectKind::OperatorClass);
-    let object = catalog.object(id).filter(|object| is_named(object.kind));
-    let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));
-    let names = names.chain(catalog.by_id(id).map(|table| &table.name));
-    let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
-    catalog.tables().filter(move |table| {
-        let is_typed = table.columns.iter().any(|column| {
-            let oid = column.column_type.pg_type.oid();
-            column.sequence == Some(id) || object_of(oid).or(table_of(oid)) == Some(id)
-        });
-        let mut texts = table.expressions().chain(table.special_indexes.iter().map(|index| index.definition.as_str()));
-        is_typed
-            || table.family.callable.named().contains(&id)
-            || texts.any(|text| names.iter().any(|name| text.contains(name)))
-    })
 }

@@ -9,7 +9,7 @@ use pg::{
 };
 
 use super::{Rows, is_droppable, schema_address};
-use crate::{Address, CatalogSnapshot, Object, names, system::oids};
+use crate::{Address, CatalogSnapshot, Object, names, oids};
 
 pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
     let mut made = Vec::new();

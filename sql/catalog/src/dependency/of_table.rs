@@ -10,7 +10,7 @@ use pg::{
 
 use super::{Rows, is_droppable, schema_address};
 use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, descriptor::SpecialIndex, directory::words, names, system::oids,
+    Address, CatalogSnapshot, Table, TableDescriptor, descriptor::SpecialIndex, directory::words, names, oids,
 };
 
 pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {

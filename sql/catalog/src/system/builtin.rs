@@ -4,12 +4,8 @@ use std::sync::Arc;
 
 use pg::{ObjectKind, Value};
 
-use super::{PG_CATALOG, functions::expression_of, table::SystemTable};
-use crate::{
-    CatalogSnapshot,
-    error::SqlResult,
-    names::{self, Group},
-};
+use super::{functions::expression_of, table::SystemTable};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, names::Group};
 
 /// Those with PostgreSQL's own rows, and rows of objects that users have made.
 const KNOWN: [&str; 17] = [

@@ -4,19 +4,14 @@ use std::sync::Arc;
 
 use pg::{Address, ObjectKind, Shown, Value};
 
-use super::{
-    PG_CATALOG, indexes, inquiry,
-    made::{self, Description},
-    oids, pg_type,
-};
+use super::{indexes, inquiry, made, made::Description, pg_type};
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor,
-    annotation::Topic,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor},
+    descriptor::{IndexColumn, IndexDescriptor, annotation::Topic},
     error::{SqlError, SqlResult, SqlState},
-    name::quoted,
-    names,
+    name::{PG_CATALOG, quoted},
+    names, oids,
     sequence::Owner,
     types::{Datum, NO_TYPE_MOD, PgType, values},
 };

@@ -2,14 +2,12 @@
 
 use pg::{ObjectKind, ShownExpression, ShownIndex};
 
-use super::oids;
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    annotation::Topic,
-    descriptor::{IndexDescriptor, SpecialIndex, SpecialKey},
+    descriptor::{IndexDescriptor, SpecialIndex, SpecialKey, annotation::Topic},
     expression::KeyClauses,
     name::{RelationName, quoted},
-    names,
+    names, oids,
     types::ColumnType,
 };
 

@@ -2,13 +2,13 @@
 
 use pg::{RoleName, authority::Authority};
 
-use super::oids;
 use crate::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, roles},
-    acl::{self, Held, Privileges},
+    acl,
+    acl::{Held, Privileges},
     error::{SqlError, SqlResult, SqlState},
-    names,
+    names, oids,
     types::Datum,
 };
 

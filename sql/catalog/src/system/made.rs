@@ -8,12 +8,15 @@ use pg::{
     dependencies::{PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC},
 };
 
-use super::{PG_CATALOG, builtin, oids, table::SystemTable};
+use super::{builtin, table::SystemTable};
 use crate::{
     CatalogSnapshot, ColumnDescriptor, Object, TableDescriptor,
     access::Class,
     error::{SqlError, SqlResult, SqlState},
-    names::{self, Group},
+    name::PG_CATALOG,
+    names,
+    names::Group,
+    oids,
     types::{ColumnType, PgType},
 };
 

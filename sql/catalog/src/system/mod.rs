@@ -2,19 +2,16 @@
 //!
 //! Their columns are those of `pg::relations`; the rows are made when a statement that reads them runs, from its own snapshot. What FlareDB
 //! lacks (publications, …) is an empty table, so that the questions of psql and drivers have an answer. Views are PostgreSQL's own
-//! queries over these tables (the crate `pg`), except those over functions of a server: the crate `sql` has rows of some.
+//! queries over these tables (the crate `pg`), except those over functions of a server: the crate `session` has rows of some.
 //!
 //! A new table is one file with a function `rows`, and its name in the list below.
 
 pub mod builtin;
-pub mod cluster;
 pub mod functions;
 mod indexes;
 pub mod inquiry;
 mod kept;
 pub mod made;
-pub mod narrow;
-pub mod oids;
 pub mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;
@@ -50,11 +47,11 @@ use std::sync::Arc;
 
 use self::table::SystemTable;
 use crate::{CatalogSnapshot, error::SqlResult};
-
-/// The schema of PostgreSQL's system tables.
-pub const PG_CATALOG: &str = "pg_catalog";
-/// The standard's schema.
-pub const INFORMATION_SCHEMA: &str = "information_schema";
+pub use crate::{
+    cluster,
+    name::{INFORMATION_SCHEMA, PG_CATALOG},
+    oids,
+};
 
 type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
 

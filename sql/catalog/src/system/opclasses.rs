@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use pg::{Value, dependencies::PG_OPCLASS};
 
-use super::{PG_CATALOG, builtin, indexes::Index, oids, table::SystemTable};
-use crate::{CatalogSnapshot, expression::KeyClauses, types::PgType};
+use super::{builtin, indexes::Index, table::SystemTable};
+use crate::{CatalogSnapshot, expression::KeyClauses, name::PG_CATALOG, oids, types::PgType};
 
 struct Builtin {
     oid: u32,

@@ -1,12 +1,16 @@
 //! `pg_attrdef`: defaults and generation expressions.
 
 use super::{
-    PG_CATALOG,
     functions::FORMS,
-    made, oids,
+    made,
     table::{SystemTable, int2, oid, text},
 };
-use crate::{CatalogSnapshot, ColumnDescriptor, TableDescriptor, error::SqlResult, name::quoted, names};
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    error::SqlResult,
+    name::{PG_CATALOG, quoted},
+    names, oids,
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");

@@ -5,13 +5,12 @@ use std::sync::LazyLock;
 use pg::Value;
 
 use super::{
-    PG_CATALOG,
-    indexes::{self},
-    made, oids,
+    indexes, made,
     table::{SystemTable, int2, int4, oid, text, truth},
 };
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, annotation::Topic, error::SqlResult, types::PgType,
+    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, descriptor::annotation::Topic, error::SqlResult,
+    name::PG_CATALOG, oids, types::PgType,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {

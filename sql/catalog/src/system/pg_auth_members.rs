@@ -1,10 +1,7 @@
 //! `pg_auth_members`: memberships in roles.
 
-use super::{
-    PG_CATALOG,
-    table::{SystemTable, oid, truth},
-};
-use crate::{CatalogSnapshot, error::SqlResult, role::Membership};
+use super::table::{SystemTable, oid, truth};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, role::Membership};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_auth_members");

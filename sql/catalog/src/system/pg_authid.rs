@@ -1,10 +1,7 @@
 //! `pg_authid`: roles. PostgreSQL's views over it hide the verifiers of passwords, all but `pg_shadow`.
 
-use super::{
-    PG_CATALOG,
-    table::{SystemTable, int4, oid, text, truth},
-};
-use crate::{CatalogSnapshot, error::SqlResult, types::Datum};
+use super::table::{SystemTable, int4, oid, text, truth};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, types::Datum};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_authid");

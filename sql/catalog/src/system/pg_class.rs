@@ -5,18 +5,20 @@ use std::sync::LazyLock;
 use pg::Value;
 
 use super::{
-    PG_CATALOG,
-    indexes::{self},
-    made, oids, pg_type,
+    indexes, made, pg_type,
     table::{SystemTable, int2, int4, oid, text, truth},
 };
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    annotation::{Topic, WHOLE},
     dependency::partition_members,
-    descriptor::TEMPORARY,
+    descriptor::{
+        TEMPORARY,
+        annotation::{Topic, WHOLE},
+        family::Family,
+    },
     error::SqlResult,
-    family::Family,
+    name::PG_CATALOG,
+    oids,
     types::Datum,
 };
 

@@ -1,10 +1,7 @@
 //! `pg_collation`: the collations, which all order texts by their bytes.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, int4, oid, text, truth},
-};
-use crate::{CatalogSnapshot, error::SqlResult};
+use super::table::{SystemTable, int4, oid, text, truth};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");

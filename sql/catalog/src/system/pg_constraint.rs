@@ -1,14 +1,18 @@
 //! `pg_constraint`: the constraints of tables and domains.
 
 use super::{
-    PG_CATALOG,
     functions::expression_of,
-    made, oids,
+    made,
     table::{SystemTable, int4, oid, text, truth},
 };
 use crate::{
-    CatalogSnapshot, ForeignKeyDescriptor, TableDescriptor, annotation::Topic, dependency::partition_members,
-    error::SqlResult, foreign_key::Deferral, types::Datum,
+    CatalogSnapshot, ForeignKeyDescriptor, TableDescriptor,
+    dependency::partition_members,
+    descriptor::{annotation::Topic, foreign_key::Deferral},
+    error::SqlResult,
+    name::PG_CATALOG,
+    oids,
+    types::Datum,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use pg::Value;
 
-use super::{PG_CATALOG, oids, privileges, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult};
+use super::{privileges, table::SystemTable};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut groups = BTreeMap::<(u32, u32), Vec<String>>::new();

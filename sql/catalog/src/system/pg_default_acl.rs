@@ -2,8 +2,8 @@
 
 use pg::Value;
 
-use super::{PG_CATALOG, privileges, table::SystemTable};
-use crate::{CatalogSnapshot, access::Class, error::SqlResult};
+use super::{privileges, table::SystemTable};
+use crate::{CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG};
 
 /// The oids of `pg_default_acl`'s rows begin here, below those of users' objects.
 const FIRST_DEFAULT: u32 = 900_000;

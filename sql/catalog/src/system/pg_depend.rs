@@ -2,12 +2,8 @@
 
 use pg::Value;
 
-use super::{PG_CATALOG, table::SystemTable};
-use crate::{
-    Address, CatalogSnapshot,
-    dependency::{self},
-    error::SqlResult,
-};
+use super::table::SystemTable;
+use crate::{Address, CatalogSnapshot, dependency, error::SqlResult, name::PG_CATALOG};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");

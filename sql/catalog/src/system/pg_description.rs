@@ -1,10 +1,10 @@
 //! `pg_description`: comments.
 
 use super::{
-    PG_CATALOG, made,
+    made,
     table::{SystemTable, int4, oid, text},
 };
-use crate::{CatalogSnapshot, error::SqlResult};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_description");

@@ -2,11 +2,8 @@
 
 use pg::ObjectKind;
 
-use super::{
-    PG_CATALOG,
-    table::{SystemTable, oid, text},
-};
-use crate::{CatalogSnapshot, error::SqlResult, types::Datum};
+use super::table::{SystemTable, oid, text};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, types::Datum};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");

@@ -1,10 +1,10 @@
 //! `pg_extension`: the installed extensions, and PL/pgSQL.
 
 use super::{
-    PG_CATALOG, made, oids,
+    made,
     table::{SystemTable, oid, text, truth},
 };
-use crate::{CatalogSnapshot, error::SqlResult};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_extension");

@@ -3,16 +3,18 @@
 use pg::ShownExpression;
 
 use super::{
-    PG_CATALOG,
     functions::FORMS,
-    indexes::{self, Index},
-    oids, opclasses,
+    indexes,
+    indexes::Index,
+    opclasses,
     table::{SystemTable, int2, oid, text, truth},
 };
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    annotation::{Topic, WHOLE},
+    descriptor::annotation::{Topic, WHOLE},
     error::SqlResult,
+    name::PG_CATALOG,
+    oids,
     types::Datum,
 };
 

@@ -2,11 +2,8 @@
 
 use pg::dependencies::PG_CLASS;
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, int4, oid, truth},
-};
-use crate::{CatalogSnapshot, dependency::partition_members, error::SqlResult};
+use super::table::{SystemTable, int4, oid, truth};
+use crate::{CatalogSnapshot, dependency::partition_members, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_inherits");

@@ -3,10 +3,10 @@
 use pg::dependencies::PG_NAMESPACE;
 
 use super::{
-    PG_CATALOG, oids, privileges,
+    privileges,
     table::{SystemTable, int4, oid, text},
 };
-use crate::{CatalogSnapshot, error::SqlResult};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_init_privs");

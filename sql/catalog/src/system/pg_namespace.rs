@@ -3,10 +3,10 @@
 use pg::ObjectKind;
 
 use super::{
-    PG_CATALOG, oids, privileges,
+    privileges,
     table::{SystemTable, oid, text},
 };
-use crate::{CatalogSnapshot, error::SqlResult, role::DATABASE_OWNER};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids, role::DATABASE_OWNER};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_namespace");

@@ -1,10 +1,7 @@
 //! `pg_partitioned_table`: partition keys.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, int2, oid, text},
-};
-use crate::{CatalogSnapshot, ColumnDescriptor, error::SqlResult, names, types::Datum};
+use super::table::{SystemTable, int2, oid, text};
+use crate::{CatalogSnapshot, ColumnDescriptor, error::SqlResult, name::PG_CATALOG, names, oids, types::Datum};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_partitioned_table");

@@ -1,10 +1,7 @@
 //! `pg_policy`: row security policies.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, oid, text, truth},
-};
-use crate::{CatalogSnapshot, error::SqlResult, names, types::Datum};
+use super::table::{SystemTable, oid, text, truth};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, oids, types::Datum};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");

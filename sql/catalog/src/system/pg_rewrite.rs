@@ -3,10 +3,10 @@
 use pg::ObjectKind;
 
 use super::{
-    PG_CATALOG, made, oids,
+    made,
     table::{SystemTable, oid, text, truth},
 };
-use crate::{CatalogSnapshot, Object, error::SqlResult};
+use crate::{CatalogSnapshot, Object, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");

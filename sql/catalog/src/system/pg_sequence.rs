@@ -1,10 +1,7 @@
 //! `pg_sequence`: the options of sequences.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, int8, oid, truth},
-};
-use crate::{CatalogSnapshot, error::SqlResult};
+use super::table::{SystemTable, int8, oid, truth};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_sequence");

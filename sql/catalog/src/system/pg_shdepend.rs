@@ -1,10 +1,7 @@
 //! `pg_shdepend`: where roles are owners, grantees or the targets of policies. The objects of other databases are missing.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, int4, oid, text},
-};
-use crate::{Address, CatalogSnapshot, access::Class, error::SqlResult};
+use super::table::{SystemTable, int4, oid, text};
+use crate::{Address, CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids};
 
 /// `pg_class.oid` of `pg_authid`.
 const PG_AUTHID: u32 = 1260;

@@ -1,10 +1,7 @@
 //! `pg_shdescription`: comments on databases and roles.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, oid, text},
-};
-use crate::{CatalogSnapshot, error::SqlResult};
+use super::table::{SystemTable, oid, text};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 /// The name and the `pg_class.oid` of a shared system table.
 type Class = (&'static str, u32);

@@ -1,10 +1,7 @@
 //! `pg_tablespace`: PostgreSQL's two built-in tablespaces.
 
-use super::{
-    PG_CATALOG, oids,
-    table::{SystemTable, oid, text},
-};
-use crate::{CatalogSnapshot, error::SqlResult};
+use super::table::{SystemTable, oid, text};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_tablespace");

@@ -2,8 +2,8 @@
 
 use pg::{ObjectKind, Value};
 
-use super::{PG_CATALOG, builtin, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult, names};
+use super::{builtin, table::SystemTable};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");

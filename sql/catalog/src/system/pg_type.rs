@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use pg::{ObjectKind, Value, relations::SystemRelation};
 
-use super::{PG_CATALOG, builtin, oids, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult, names};
+use super::{builtin, table::SystemTable};
+use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, oids};
 
 /// The row type of a system relation that the crate `pg` has none for has this plus the relation's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;

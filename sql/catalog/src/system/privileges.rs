@@ -2,11 +2,12 @@
 
 use pg::{Array, Value};
 
-use super::{oids, table::SystemTable};
+use super::table::SystemTable;
 use crate::{
     CatalogSnapshot,
     access::{Class, Securable},
     acl::Acl,
+    oids,
     protection::SHARED,
 };
 

@@ -1,14 +1,14 @@
 //! Rows of a system table, made in memory.
 
-use pg::{SystemColumns, Value};
+use std::{collections::BTreeMap, sync::OnceLock};
 
+use pg::Value;
+
+use crate::cluster::ColumnSpec;
 use crate::{
     error::SqlResult,
     types::{ColumnType, Datum, FormatSettings, PgType, text as texts, values},
 };
-
-/// A column's name and type.
-pub type ColumnSpec = (&'static str, PgType);
 
 /// Some rows of a system table. What is not said of a row is NULL.
 #[derive(Clone, Debug)]
@@ -16,6 +16,28 @@ pub struct SystemTable {
     /// Names and types of the columns.
     columns: Vec<(&'static str, u32)>,
     rows: Vec<Vec<Value>>,
+    /// For each column, built when rows are first found by it. `None` for a column of another type than [`IndexKey`] has.
+    indexes: OnceLock<Vec<OnceLock<Option<ColumnIndex>>>>,
+}
+
+/// The positions of the rows with each value.
+type ColumnIndex = BTreeMap<IndexKey, Vec<usize>>;
+
+/// A value by which rows are found.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum IndexKey {
+    Number(i64),
+    Text(String),
+}
+
+impl IndexKey {
+    fn of(value: &Value) -> Option<Self> {
+        match value {
+            Value::Text(text) => Some(IndexKey::Text(text.clone())),
+            Value::Oid(oid) => Some(IndexKey::Number((*oid).into())),
+            other => other.as_i64().map(IndexKey::Number),
+        }
+    }
 }
 
 impl SystemTable {
@@ -23,17 +45,18 @@ impl SystemTable {
     pub fn of(schema: &str, name: &str) -> Self {
         let columns = pg::relations::named(schema, name).map_or_else(Vec::new, |relation| relation.columns.clone());
         debug_assert!(!columns.is_empty(), "PostgreSQL has no {schema}.{name}");
-        SystemTable { columns, rows: Vec::new() }
+        SystemTable { columns, rows: Vec::new(), indexes: OnceLock::new() }
     }
 
     /// One of FlareDB's.
     pub fn new(columns: &[ColumnSpec]) -> Self {
         let columns = columns.iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
-        SystemTable { columns, rows: Vec::new() }
+        SystemTable { columns, rows: Vec::new(), indexes: OnceLock::new() }
     }
 
     /// Adds rows that have all columns.
     pub fn extend(&mut self, rows: Vec<Vec<Value>>) {
+        self.indexes.take();
         self.rows.extend(rows);
     }
 
@@ -45,6 +68,7 @@ impl SystemTable {
 
     /// Sets values in the last row.
     pub fn amend(&mut self, said: &[(&str, Datum)]) {
+        self.indexes.take();
         let Some(mut row) = self.rows.pop() else { return };
         for (name, datum) in said {
             let place = self.place(name);
@@ -75,6 +99,7 @@ impl SystemTable {
 
     /// Its rows, to be changed.
     pub fn rows_mut(&mut self) -> &mut [Vec<Value>] {
+        self.indexes.take();
         &mut self.rows
     }
 
@@ -83,13 +108,25 @@ impl SystemTable {
         self.columns.iter().position(|(known, _)| *known == column)
     }
 
-    /// Rows with these columns, as statements read them: NULL in those that the statement does not read. `chosen`: the rows; all without.
-    pub fn values(&self, table: &SystemColumns, chosen: Option<Vec<usize>>) -> Vec<Vec<Value>> {
-        let place = |(name, _, read): &(String, u32, bool)| read.then(|| self.place(name)).flatten();
-        let places: Vec<Option<usize>> = table.columns.iter().map(place).collect();
-        let row =
-            |row: usize| places.iter().map(|at| at.map_or(Value::Null, |at| self.rows[row][at].clone())).collect();
-        chosen.unwrap_or_else(|| (0..self.rows.len()).collect()).into_iter().map(row).collect()
+    /// The ascending positions of the rows whose column equals `value`, or an element of that array. `None`: any row may.
+    pub fn find(&self, column: &str, value: &Value) -> Option<Vec<usize>> {
+        let place = self.place(column)?;
+        let index = self.indexes.get_or_init(|| vec![OnceLock::new(); self.columns.len()])[place].get_or_init(|| {
+            let mut index = ColumnIndex::new();
+            for (at, row) in self.rows.iter().enumerate().filter(|(_, row)| !row[place].is_null()) {
+                index.entry(IndexKey::of(&row[place])?).or_default().push(at);
+            }
+            Some(index)
+        });
+        let values =
+            if let Value::Array(array) = value { array.values.iter().flatten().collect() } else { vec![value] };
+        let mut found: Vec<usize> = Vec::new();
+        for value in values.into_iter().filter(|value| !value.is_null()) {
+            found.extend(index.as_ref()?.get(&IndexKey::of(value)?).into_iter().flatten());
+        }
+        found.sort_unstable();
+        found.dedup();
+        Some(found)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -20,6 +21,8 @@ pub struct Barriers {
     /// How many tables have one: usually none, and then no statement takes the mutex.
     count: AtomicUsize,
     tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
+    /// For tables with a barrier: when a waiter last began to read the record, and how often that was done.
+    looks: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
     lowered: Notify,
     used_less: Notify,
 }
@@ -42,6 +45,7 @@ impl Barriers {
         }
         if holders.is_empty() {
             tables.remove(&table);
+            self.looks.lock().remove(&table);
         }
         self.count.store(tables.len(), Ordering::SeqCst);
         drop(tables);
@@ -84,9 +88,21 @@ impl Barriers {
         others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held))
     }
 
-    /// Completes after one was lowered.
-    pub async fn lowered(&self) {
-        self.lowered.notified().await;
+    /// Completes after one was lowered, from this call on.
+    pub fn lowered(&self) -> impl Future<Output = ()> {
+        self.lowered.notified()
+    }
+
+    /// Lets one of a table's waiters read its record in each `interval`. That one gets the number of the look, from 1.
+    pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
+        let tables = self.tables.lock();
+        tables.get(&table)?;
+        let mut looks = self.looks.lock();
+        let (last, count) = looks.entry(table).or_default();
+        (*count == 0 || now.since(*last) >= interval).then(|| {
+            (*last, *count) = (now, *count + 1);
+            *count
+        })
     }
 
     /// A transaction has ended, or does not use a table any more.

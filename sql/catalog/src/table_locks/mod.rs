@@ -1,6 +1,6 @@
 //! Table locks as the catalog lease knows them: modes, the records of their holders, and the barriers of one gateway.
 //!
-//! Sessions take these locks in the crate `sql`, whose module of the same name describes the protocol.
+//! Sessions take these locks in the crate `session`, whose module of the same name describes the protocol.
 
 mod barriers;
 pub mod mode;
@@ -17,10 +17,7 @@ pub use self::{
     mode::{Mode, Modes},
     record::SessionId,
 };
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    store,
-};
+use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Who locks which table.
 pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> {
@@ -34,12 +31,6 @@ pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> 
         }
     }
     Ok(records)
-}
-
-/// Who locks a table, and the catalog's version, as `txn` sees them.
-pub async fn read(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
-    let mut stored = txn.get_many(&[record::holders_key(table), store::version_key()]).await?.into_iter();
-    Ok((holders(stored.next().flatten())?, store::version_of(stored.next().flatten())?))
 }
 
 pub(super) fn holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {

@@ -16,6 +16,7 @@
 
 pub mod arrow;
 pub mod binary;
+pub mod cache;
 pub mod datetime;
 pub mod datum;
 pub mod numeric;
@@ -31,10 +32,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use crate::{
-    error::{SqlError, SqlResult, SqlState},
-    learned,
-};
+use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Text or binary, as the Bind message says per column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -268,7 +266,7 @@ impl PgType {
     /// Its row in `pg_type`.
     pub fn row(self) -> &'static TypeRow {
         match self {
-            PgType::Other(oid) => OTHERS.get(&oid).or_else(|| learned::row(oid)).unwrap_or(&UNDEFINED),
+            PgType::Other(oid) => OTHERS.get(&oid).or_else(|| cache::row(oid)).unwrap_or(&UNDEFINED),
             known => TYPES.iter().find(|row| row.pg_type == known).unwrap_or(&UNDEFINED),
         }
     }
@@ -524,10 +522,8 @@ pub struct FormatSettings {
     pub extensions: Arc<BTreeMap<String, String>>,
     /// The names of the session's roles, for defaults and checks. It has no authority.
     pub user: pg::User,
-    /// The schemas that the session searches, for checks and defaults. `None` for indexes, which must not depend on a session.
+    /// The schemas that the session searches, for checks and defaults. `None` outside of a session.
     pub search_path: Option<Arc<[String]>>,
-    /// The catalog as the session sees it, for the owners and privileges of the functions in checks. `None` for indexes.
-    pub catalog: Option<Arc<crate::CatalogSnapshot>>,
     /// When the transaction began, for what `'now'` means; 0 where that is not known.
     pub now_us: i64,
 }
@@ -545,7 +541,6 @@ impl Default for FormatSettings {
             extensions: Arc::default(),
             user: pg::User::default(),
             search_path: None,
-            catalog: None,
             now_us: 0,
         }
     }

@@ -1,7 +1,7 @@
 //! Opaque values: those of types that FlareDB has no representation of its own for. PURE.
 //!
 //! Such a value is [`Datum::Other`]: PostgreSQL's binary form (`typsend`), in rows on disk, in Arrow columns and on the wire alike. The
-//! crate `pg` reads and writes it. Expressions over it are the row engine's (`sql::row_engine`).
+//! crate `pg` reads and writes it. Expressions over it are computed by `pg::eval`.
 
 use std::sync::Arc;
 

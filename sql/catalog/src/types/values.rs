@@ -45,12 +45,33 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         // PostgreSQL's values of char(n) have their blanks.
         Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(padded(v, column_type)),
         Datum::Text(v) => Value::Text(v.as_str().to_owned()),
+        Datum::Other(bytes) if !column_type.pg_type.is_shown() => opaque_value(bytes, column_type.pg_type)?,
         other => {
             let mut bytes = BytesMut::new();
             binary::send(other, column_type, &FormatSettings::default(), &mut bytes);
-            pg::io::receive(column_type.pg_type.oid(), -1, &bytes, &pg::Facts::default())?
+            opaque_value(&bytes, column_type.pg_type)?
         }
     })
+}
+
+/// The value of a binary form that FlareDB itself has made.
+pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
+    thread_local!(static FACTS: pg::Facts = pg::Facts::default());
+    match stored_text(bytes, pg_type) {
+        Some(text) => Ok(Value::Text(text.to_owned())),
+        None => Ok(FACTS.with(|facts| pg::io::receive(pg_type.oid(), -1, bytes, facts))?),
+    }
+}
+
+/// The text in such a form, for the types whose value is that very text. A `jsonb` was normalised at its input.
+#[inline]
+pub fn stored_text(bytes: &[u8], pg_type: PgType) -> Option<&str> {
+    const JSONB_VERSION: u8 = 1;
+    match (pg_type, bytes) {
+        (PgType::Text | PgType::Varchar | PgType::Json, text)
+        | (PgType::Other(pg::oid::JSONB), [JSONB_VERSION, text @ ..]) => std::str::from_utf8(text).ok(),
+        _ => None,
+    }
 }
 
 fn padded(text: &Text, column_type: ColumnType) -> String {

@@ -27,7 +27,7 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
         let func = match &mut call.kind {
             _ if !has_list => continue,
             ExprKind::Func(func) if takes_list(func.oid) => func,
-            _ => return Err(crate::parsed::not_yet("a column definition list for this function")),
+            _ => return Err(crate::parse::parsed::not_yet("a column definition list for this function")),
         };
         let list = Record {
             types: columns.iter().flat_map(|_| [oid::OID, oid::INT4]).collect(),

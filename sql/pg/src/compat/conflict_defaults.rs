@@ -3,7 +3,7 @@
 use rupg_analyze::Env;
 use rupg_sql::nodes::{InsertStmt, Node};
 
-use super::source::text::{Edits, Tokens};
+use crate::parse::tokens::{Edits, Tokens};
 
 /// The columns that DO UPDATE sets to DEFAULT, with the location of each keyword.
 pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {

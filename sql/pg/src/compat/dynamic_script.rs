@@ -3,7 +3,7 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 
-use crate::parsed::{Kind, Parsed, first_parameter, not_yet, parse};
+use crate::parse::parsed::{Kind, Parsed, first_parameter, not_yet, parse};
 
 /// Leaves the last statement in `text` for the interpreter. Returns the statements before it, which the caller runs first.
 ///

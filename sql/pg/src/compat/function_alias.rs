@@ -10,13 +10,11 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{ColumnRef, Node};
 use rupg_types::oid;
 
-use super::source::{
-    scope::Scope,
-    text::{Edits, Tokens},
-};
+use super::source::scope::Scope;
+use crate::parse::tokens::{Edits, Tokens};
 
 /// Names the column where `alias` or `alias.*` stands for one value.
-pub(super) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     let (name, length) = match &reference.fields[..] {
         [Some(Node::String(name))] => (name, 1),
         [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),

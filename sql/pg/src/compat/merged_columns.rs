@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rupg_analyze::{FromItem, Query};
 
-use crate::walk::visit_mut;
+use crate::parse::walk::visit_mut;
 
 /// Gives such columns their numbers before a query is deparsed.
 pub(crate) fn make_unique(query: &mut Query) {

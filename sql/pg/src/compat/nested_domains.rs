@@ -25,7 +25,7 @@ fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
     }
 }
 
-fn has_constraints(of: u32, catalog: &Catalog) -> bool {
+pub(crate) fn has_constraints(of: u32, catalog: &Catalog) -> bool {
     catalog.type_by_oid(of).and_then(|row| row.domain.as_ref()).is_some_and(|domain| {
         domain.not_null || catalog.constraints_of_domain(of).next().is_some() || has_constraints(domain.base, catalog)
     })
@@ -80,7 +80,7 @@ fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
 
 /// Runs the replacement of [`CHECK_FUNCTION`].
 pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [value] = arguments else { return Err(crate::parsed::not_yet("the function record_in")) };
+    let [value] = arguments else { return Err(crate::parse::parsed::not_yet("the function record_in")) };
     violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
 }
 

@@ -1,4 +1,4 @@
-//! rupg refuses to rename what a rule or a function's body names, because it cannot write their texts again. [Binding](crate::binding) can.
+//! rupg refuses to rename what a rule or a function's body names, because it cannot write their texts again. [Binding](crate::analyze::binding) can.
 
 use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_REWRITE, Rule};
 use rupg_common::Result;

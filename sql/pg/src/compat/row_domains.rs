@@ -3,7 +3,7 @@
 use rupg_analyze::{ExprKind, Query, types};
 use rupg_common::Result;
 
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 /// 0A000 where one query level outputs that column, as `SELECT *` does.
 pub(crate) fn check(query: &Query) -> Result<()> {

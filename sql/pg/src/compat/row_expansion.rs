@@ -12,17 +12,17 @@ use std::{collections::BTreeSet, ops::Range};
 
 use rupg_sql::nodes::{ColumnRef, List, Node};
 
-use super::source::{
-    scope::{Columns, Scope, is_star},
-    text::{Edits, Tokens},
+use super::source::scope::{Columns, Scope, is_star};
+use crate::parse::{
+    tokens::{Edits, Tokens},
+    walk::each_node,
 };
-use crate::walk::each_node;
 
 /// The tokens of each item of each row.
 type RowTokens = Vec<Vec<Range<usize>>>;
 
 /// Expands `variable.*` in a select list or in `ROW()`.
-pub(super) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     if let [Some(Node::String(name)), _] = &star.fields[..]
         && let Some(variable) = scope.variable(name).filter(|variable| !variable.is_expandable)
         && let Some(at) = tokens.at(star.location)
@@ -32,7 +32,7 @@ pub(super) fn expand_variable(star: &ColumnRef, scope: &Scope<'_>, tokens: &Toke
 }
 
 /// Expands the stars in the rows of one VALUES. `is_inserted`: the rows are the source of an INSERT.
-pub(super) fn expand_values(
+pub(crate) fn expand_values(
     rows: &mut [List],
     is_inserted: bool,
     scope: &Scope<'_>,

@@ -1,17 +1,17 @@
 //! `(a, b) IN ((1, 2), (3, 4))` compares field by field. rupg compares whole records, for which NULL equals NULL.
 //!
-//! This is the textual form of [`crate::lists`], for the bodies of functions.
+//! This is the textual form of [`crate::parse::lists`], for the bodies of functions.
 
 use rupg_sql::nodes::Node;
 
-use super::source::text::{Edits, Tokens};
+use crate::parse::tokens::{Edits, Tokens};
 
 /// The tokens behind which a parenthesis begins an operand of IN.
 const BEFORE_OPERAND: &str =
     "( , := if elsif while when then else return perform assert select where having on and or not";
 
 /// Writes each such list as comparisons.
-pub(super) fn spell_out(tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn spell_out(tokens: &Tokens<'_>, edits: &mut Edits) {
     let before = Vec::from_iter(BEFORE_OPERAND.split(' '));
     let text = |start: usize, end: usize| &tokens.text[tokens.span(start..end)];
     for start in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["(", "row"]) && tokens.is(at - 1, &before)) {

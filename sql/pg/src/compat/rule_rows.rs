@@ -3,7 +3,7 @@
 use rupg_analyze::{Expr, ExprKind, Query, Relation};
 use rupg_types::Value;
 
-use crate::walk::visit_mut;
+use crate::parse::walk::visit_mut;
 
 /// The name of the subquery that gives NEW and OLD.
 pub(crate) const NAME: &str = "*rule*";

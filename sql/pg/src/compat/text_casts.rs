@@ -5,11 +5,16 @@
 use rupg_analyze::Env;
 use rupg_sql::token;
 
-use super::source::text::{Edits, Tokens};
-use crate::{extensions::base_type, parsed::qualified};
+use crate::{
+    extensions::base_type,
+    parse::{
+        parsed::qualified,
+        tokens::{Edits, Tokens},
+    },
+};
 
 /// Marks the casts of literals and of results, if the statement can meet `citext`.
-pub(super) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
+pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
     let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
     let Some(citext) = catalog.types().find(|row| is_citext(row.oid)) else { return };

@@ -4,11 +4,11 @@ use rupg_analyze::{Env, Query};
 use rupg_catalog::{Relation, ViewInfo};
 use rupg_sql::nodes::{Node, ObjectType, SelectStmt};
 
-use super::source::{
-    scope::is_star,
-    text::{Edits, Tokens},
+use super::source::scope::is_star;
+use crate::parse::{
+    parsed::{parse, qualified, quoted},
+    tokens::{Edits, Tokens},
 };
-use crate::parsed::{parse, qualified, quoted};
 
 /// The oid of the view whose columns `statement` has just named, and a definition whose query has those names.
 ///

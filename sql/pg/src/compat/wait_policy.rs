@@ -3,15 +3,12 @@
 //! After analysis each row mark is matched with its FROM item in the parse tree of the statement, or of the view that it is in.
 //! The policy is kept in the upper bits of the mark's strength, so that it follows the mark through all rewrites.
 
-use std::borrow::Cow;
-
 use rupg_analyze::{ExprKind, Query};
 use rupg_catalog::Catalog;
-use rupg_common::{Error, Result, SqlState};
-use rupg_plpgsql::Spi;
+use rupg_common::Result;
 use rupg_sql::nodes::{LockClauseStrength, LockWaitPolicy, Node, SelectStmt};
 
-use crate::{
+use crate::parse::{
     parsed::{not_yet, parse},
     walk::{each_node, each_query, visit},
 };
@@ -52,35 +49,7 @@ pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Res
     Ok(query)
 }
 
-/// The same for the query that PL/pgSQL is running.
-pub(crate) fn restore_in_plpgsql<'q>(query: &'q Query, spi: &dyn Spi) -> Result<Cow<'q, Query>> {
-    if !has_marks(query) {
-        return Ok(Cow::Borrowed(query));
-    }
-    let catalog = spi.env().catalog().ok_or_else(|| Error::internal("a function runs without a catalog"))?;
-    restore(query.clone(), &running_statement(spi)?, catalog).map(Cow::Owned)
-}
-
-/// The interpreter parses by itself and hands over only a plan. Its call stack quotes the statement, in the second line.
-fn running_statement(spi: &dyn Spi) -> Result<Node> {
-    const RAISE_STACK: &str = "DECLARE s pg_catalog.text; BEGIN GET DIAGNOSTICS s = PG_CONTEXT; RAISE '%', s; END";
-    let raised = rupg_plpgsql::inline(spi, RAISE_STACK).err().ok_or_else(|| Error::internal("RAISE did not fail"))?;
-    if raised.state() != SqlState::RAISE_EXCEPTION {
-        return Err(raised);
-    }
-    let quoted = raised.message().split_once('"').map_or("", |(_, rest)| rest);
-    let parsed = |text: &str| {
-        let statement = parse(text).ok().and_then(|statements| Some(statements.into_iter().next()?.node));
-        statement
-            .or_else(|| rupg_sql::parse_plpgsql_expr(text).ok())
-            .or_else(|| rupg_sql::parse_plpgsql_assign(text, 1).ok())
-    };
-    let mut ends = quoted.match_indices("\"\nPL/pgSQL function ");
-    ends.find_map(|(end, _)| parsed(&quoted[..end]))
-        .ok_or_else(|| not_yet("a locking clause in this place of a function"))
-}
-
-fn has_marks(query: &Query) -> bool {
+pub(crate) fn has_marks(query: &Query) -> bool {
     let mut found = false;
     visit(query, &mut |query| found |= !query.row_marks.is_empty());
     found

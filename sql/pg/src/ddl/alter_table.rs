@@ -16,13 +16,16 @@ use super::{
     name::{RelationName, TypeName},
     sequence::SequenceOptions,
     source::{Source, owned, required},
-    storage::{self, Parameter},
+    storage,
+    storage::Parameter,
     tag,
 };
 use crate::{
-    access::Class,
-    parsed::not_yet,
-    role::{RoleName, role_name},
+    ddl::{
+        access::Class,
+        role::{RoleName, role_name},
+    },
+    parse::parsed::not_yet,
 };
 
 /// ALTER of a relation.

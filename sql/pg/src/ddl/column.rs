@@ -14,7 +14,7 @@ use super::{
     source::{Source, error_at, owned, required},
     storage,
 };
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 /// A column without its keys, checks and references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,9 +6,10 @@ use rupg_sql::nodes::{self, ConstrType};
 use super::{
     name::RelationName,
     source::{Source, owned, required},
-    storage::{self, Parameter},
+    storage,
+    storage::Parameter,
 };
-use crate::{parsed::not_yet, policy::words};
+use crate::{ddl::policy::words, parse::parsed::not_yet};
 
 /// A table constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,9 +12,10 @@ use super::{
     expression::{Expression, ExpressionForm},
     name::RelationName,
     source::{Source, owned, required},
-    storage::{self, Parameter},
+    storage,
+    storage::Parameter,
 };
-use crate::parsed::parse;
+use crate::parse::parsed::parse;
 
 /// CREATE INDEX.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,9 +10,10 @@ use super::{
     constraint::Constraint,
     name::RelationName,
     source::{Source, error_at, required},
-    storage::{self, Parameter},
+    storage,
+    storage::Parameter,
 };
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 /// CREATE TABLE.
 #[derive(Clone, Debug, Default)]

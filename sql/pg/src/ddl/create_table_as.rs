@@ -11,7 +11,10 @@ use super::{
     source::{Source, required},
     storage,
 };
-use crate::{compat::source::text::Tokens, parsed::parse, policy::words};
+use crate::{
+    ddl::policy::words,
+    parse::{parsed::parse, tokens::Tokens},
+};
 
 /// A statement that creates a relation with the columns of a query.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use rupg_sql::nodes::{FuncCall, Node};
 
 use super::source::required;
 use crate::{
-    parsed::{name_of, parse, quoted},
-    policy::words,
+    ddl::policy::words,
+    parse::parsed::{name_of, parse, quoted},
 };
 
 /// An expression that has been parsed and not analysed.

@@ -7,14 +7,19 @@
 //! A clause of the parse tree becomes a field or an error. The exceptions tune PostgreSQL's storage: the default tablespace, the access
 //! method `heap`, a column's compression, and UNLOGGED of a sequence. Error positions are bytes of the parsed text.
 
+pub mod access;
 mod alter_table;
 mod column;
+pub mod comment;
 mod constraint;
 mod create_index;
 mod create_table;
 mod create_table_as;
+pub mod databases;
 mod expression;
 mod name;
+pub mod policy;
+pub mod role;
 mod sequence;
 mod source;
 mod storage;
@@ -35,7 +40,7 @@ pub use self::{
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
 };
-use crate::parsed::Parsed;
+use crate::parse::parsed::Parsed;
 use source::Source;
 
 /// A statement of this module.
@@ -211,7 +216,7 @@ fn targets(relations: &List, source: &Source<'_>) -> Result<Vec<TableTarget>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parsed::parse;
+    use crate::parse::parsed::parse;
 
     fn read(text: &str) -> Result<Option<Utility>> {
         Utility::of(&parse(text).unwrap()[0], "postgres")

@@ -7,8 +7,8 @@ use rupg_sql::nodes::{self, List, Node, RangeVar};
 
 use super::source::{Source, error_at, owned, required};
 use crate::{
-    parsed::{TableName, quoted},
-    policy::words,
+    ddl::policy::words,
+    parse::parsed::{TableName, quoted},
 };
 
 /// The name of an object in a schema. It is displayed as SQL, with quotes where they are needed.

@@ -7,7 +7,7 @@ use super::{
     name::{RelationName, TypeName},
     source::{Source, error_at, required},
 };
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 /// CREATE SEQUENCE.
 #[derive(Clone, Debug)]

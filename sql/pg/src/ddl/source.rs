@@ -5,7 +5,7 @@ use std::ops::Range;
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{Lexer, character, nodes::Str};
 
-use crate::parsed::Parsed;
+use crate::parse::parsed::Parsed;
 
 struct Token {
     kind: u16,

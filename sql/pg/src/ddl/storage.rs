@@ -3,7 +3,7 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{List, Node};
 
-use crate::policy::words;
+use crate::ddl::policy::words;
 
 /// The name of a storage parameter, and its value. RESET has no value.
 pub type Parameter = (String, Option<String>);

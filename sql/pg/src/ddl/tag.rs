@@ -3,7 +3,7 @@
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
 
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 /// A position in [`Tags`].
 #[derive(Clone, Copy)]

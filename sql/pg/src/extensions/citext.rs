@@ -6,7 +6,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{Extension, array, base_type::BaseType, invalid, number, text};
-use crate::compat::regex_locale;
+use crate::parse::regex_locale;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "citext",

@@ -32,7 +32,7 @@ use rupg_types::{Array, Record, Value, oid};
 use self::base_type::BaseType;
 use crate::{
     oids::{C, object_of},
-    parsed::{Parsed, not_yet, parse},
+    parse::parsed::{Parsed, not_yet, parse},
 };
 
 /// Computes a function's value from arguments of which none is NULL, where it is STRICT. A set is given as an array.

@@ -10,7 +10,7 @@ use rupg_func::Call;
 use rupg_types::{Array, Value};
 
 use super::{Extension, text};
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 const SIMILARITY: &str = "pg_trgm.similarity_threshold";
 const WORD: &str = "pg_trgm.word_similarity_threshold";

@@ -13,7 +13,7 @@ use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use super::{Extension, bytes, invalid, number, text};
-use crate::parsed::not_yet;
+use crate::parse::parsed::not_yet;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "pgcrypto",

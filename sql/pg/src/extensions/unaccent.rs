@@ -6,7 +6,7 @@ use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
 use super::{Extension, text};
-use crate::{oids::object_of, parsed::not_yet};
+use crate::{oids::object_of, parse::parsed::not_yet};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "unaccent",

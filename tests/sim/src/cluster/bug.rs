@@ -17,7 +17,7 @@ pub enum Bug {
     Pd(pd::Planted),
     /// Of gateways.
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Sql(sql::planted::Planted),
+    Sql(session::planted::Planted),
 }
 
 impl Bug {
@@ -53,11 +53,11 @@ impl Bug {
         }
     }
     #[cfg(feature = "sql")]
-    pub(crate) fn of_sql(self) -> sql::planted::Plant {
+    pub(crate) fn of_sql(self) -> session::planted::Plant {
         match self {
             #[cfg(feature = "planted-bugs")]
-            Bug::Sql(bug) => sql::planted::Plant::of(bug),
-            _ => sql::planted::Plant::default(),
+            Bug::Sql(bug) => session::planted::Plant::of(bug),
+            _ => session::planted::Plant::default(),
         }
     }
 }
@@ -153,33 +153,39 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::RemovalBelowQuorum),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::CommitPastLease),
+    Bug::Sql(session::planted::Planted::CommitPastLease),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::KeepDoomed),
+    Bug::Sql(session::planted::Planted::KeepDoomed),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::AcknowledgeInUse),
+    Bug::Sql(session::planted::Planted::AcknowledgeInUse),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::IgnoreWriters),
+    Bug::Sql(session::planted::Planted::IgnoreWriters),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::RepeatUnknown),
+    Bug::Sql(session::planted::Planted::RepeatUnknown),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::ForgetEntry),
+    Bug::Sql(session::planted::Planted::ForgetEntry),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::KeepOldEntry),
+    Bug::Sql(session::planted::Planted::KeepOldEntry),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::SkipParentLock),
+    Bug::Sql(session::planted::Planted::SkipParentLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::LookAlone),
+    Bug::Sql(session::planted::Planted::LookAlone),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::UnguardedParent),
+    Bug::Sql(session::planted::Planted::UnguardedParent),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::TrustQueue),
+    Bug::Sql(session::planted::Planted::TrustQueue),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::KeepLostLocks),
+    Bug::Sql(session::planted::Planted::KeepLostLocks),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::TriggerWithoutLock),
+    Bug::Sql(session::planted::Planted::TriggerWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(sql::planted::Planted::SkipLastCatchUp),
+    Bug::Sql(session::planted::Planted::SkipLastCatchUp),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(session::planted::Planted::SkipRecheck),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(session::planted::Planted::LoseMovedRow),
+    #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+    Bug::Sql(session::planted::Planted::UpdateTwice),
 ];
 
 /// How a cluster is built.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use proto::keyspace;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use sql::{
+use session::{
     SqlError, SqlState,
     advisory::{Advisory, Ask, Name, Scope},
 };
@@ -143,7 +143,7 @@ impl Deeds for AdvisoryLocks {
             locks.take(Ask { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;
         }
         locks.unlock_all().await;
-        let records = keyspace::index_range(keyspace::SQL_KEYSPACE, sql::advisory::name::TABLE, 0);
+        let records = keyspace::index_range(keyspace::SQL_KEYSPACE, session::advisory::name::TABLE, 0);
         let left = connection.left_in(records).await?;
         Ok(if left == 0 { Ok(()) } else { Err(format!("{left} records of advisory locks are left")) })
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proto::KeyRange;
-use sql::{Gateway, Session, SqlError, SqlState, Startup, Step, types::Format};
+use session::{Gateway, LocalSession, Session, SqlError, SqlState, Startup, Step, types::Format};
 
 use crate::runtime::World;
 
@@ -68,7 +68,7 @@ impl SqlClient {
     pub fn connection(&mut self) -> Result<&mut Connection, SqlError> {
         if self.connection.is_none() {
             let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
-            let session = self.gateway.connect(startup)?;
+            let session = self.gateway.connect_local(startup)?;
             let (client, world) = (self.client.clone(), self.world.clone());
             let prepared = BTreeMap::new();
             self.connection = Some(Box::new(Connection { session, client, world, prepared, warned: false }));
@@ -79,7 +79,7 @@ impl SqlClient {
 
 /// A session and what a driver knows of it.
 pub struct Connection {
-    session: Session,
+    session: LocalSession,
     client: kv::Client,
     world: World,
     /// Names of prepared statements by their text.
@@ -109,9 +109,7 @@ impl Connection {
     pub async fn query(&mut self, sql: &str) -> Result<Answer, SqlError> {
         self.warned = false;
         self.session.simple(sql).await?;
-        let answer = self.drain().await;
-        self.without_datafusion(sql);
-        answer
+        self.drain().await
     }
 
     /// Bind, Execute and Sync of a statement, which is prepared when it is run for the first time.
@@ -120,7 +118,6 @@ impl Connection {
         let answer = self.execute(sql, params).await;
         // Sync comes whatever happened; after an error outside of a block it rolls back.
         let synced = self.session.sync().await;
-        self.without_datafusion(sql);
         let answer = answer?;
         synced.map(|()| answer)
     }
@@ -180,13 +177,6 @@ impl Connection {
     pub async fn give_up(&mut self) {
         if let Err(error) = self.query("ROLLBACK").await {
             self.world.fail(format!("ROLLBACK was refused: {error}"));
-        }
-    }
-
-    /// What goes through DataFusion does not repeat (see the module's essay).
-    fn without_datafusion(&self, sql: &str) {
-        if sql::query::physical_plans() > 0 {
-            self.world.fail(format!("a statement of a workload went through DataFusion: {sql}"));
         }
     }
 }

@@ -9,7 +9,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rand::Rng;
-use sql::{SqlError, SqlState};
+use session::{SqlError, SqlState};
 
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};

@@ -19,7 +19,7 @@ use std::{
 use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use sql::{SqlError, SqlState};
+use session::{SqlError, SqlState};
 
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{

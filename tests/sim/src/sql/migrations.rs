@@ -15,7 +15,7 @@ use std::{
 
 use parking_lot::Mutex;
 use rand::{Rng, seq::IteratorRandom};
-use sql::{SqlError, SqlState};
+use session::{SqlError, SqlState};
 
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};

@@ -1,14 +1,14 @@
 //! SQL above the simulated nodes: a gateway in each life of a node, and sessions that speak to it in SQL.
 //!
 //! ```text
-//!   workloads ── SQL text, prepared statements ──► Connection ──► sql::Session ──► key plan ──► kv::Client of the node
+//!   workloads ── SQL text, prepared statements ──► Connection ──► session::Session ──► key plan ──► kv::Client of the node
 //!                                                                    │
-//!                               Gateways: one sql::Gateway a life, on the node's clock and tasks, gone with a crash
+//!                               Gateways: one session::Gateway a life, on the node's clock and tasks, gone with a crash
 //! ```
 //!
-//! What runs here are key plans, the row engine, transactions around them, the catalog, its leases and fences, and schema changes. A
-//! workload's statement that goes through DataFusion fails its seed: DataFusion's operators start tasks on tokio's runtime,
-//! which is not here, and hash with random keys; so a run of one would not repeat. The wire is not here either
+//! What runs here are key plans, the planner and the executor, transactions around them, the catalog, its leases and fences, and
+//! schema changes. A session's thread runs in lockstep with its task. The columnar engine is left out: its operators start tasks on
+//! tokio's runtime and hash with random keys, so a run would not repeat. The wire is not here either
 //! (`server`'s tests have it): a [`Connection`] calls the session as `server` does after it has taken a message apart.
 
 mod accounts;
@@ -22,15 +22,19 @@ mod registers;
 mod schema;
 mod seats;
 mod sessions;
+mod warehouse;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use proto::keyspace::{self, FIRST_USER_TABLE, SQL_KEYSPACE};
+use proto::keyspace::{
+    FIRST_USER_TABLE, SQL_KEYSPACE, {self},
+};
 use rand::{Rng, RngCore};
 use rand_chacha::ChaCha8Rng;
-use sql::{Gateway, GatewayConfig};
+use session::{Gateway, GatewayConfig};
+use table::spill::SpillSpace;
 
 pub use advisory::AdvisoryLocks;
 pub use connection::{Answer, Connection, SqlClient};
@@ -41,6 +45,7 @@ pub use migrations::Migrations;
 pub use schema::Schema;
 pub use seats::Seats;
 pub use sessions::{Deeds, Sessions};
+pub use warehouse::Warehouse;
 
 use crate::{
     cluster::nodes::{Floor, Tenant},
@@ -54,6 +59,8 @@ const IMPATIENT: Duration = Duration::from_millis(800);
 /// And then asks no longer than this.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
+/// The memory of a gateway's operators: so little that a few hundred rows spill.
+const WORKING_MEMORY_BYTES: usize = 32 << 10;
 /// Tables that a run makes one after the other, and a few more: their ids are the catalog's to give.
 const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
 /// Rows around which regions are cut.
@@ -62,7 +69,7 @@ const ROWS: std::ops::Range<i64> = 0..64;
 /// Where a region may be cut: at a row of some table whose key is a bigint.
 fn border(rng: &mut ChaCha8Rng) -> Bytes {
     let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, rng.random_range(TABLE_IDS), 0)[..]);
-    // As sql::codec orders integers: the sign's bit turned over.
+    // As table::codec orders integers: the sign's bit turned over.
     key.put_i64(rng.random_range(ROWS) ^ i64::MIN);
     key.freeze()
 }
@@ -91,9 +98,12 @@ impl Tenant for Gateways {
         Box::pin(async move {
             let Floor { node, world, owner, clock, bug } = floor;
             let config = GatewayConfig {
+                background: None,
                 client: node.client(),
                 pd: Arc::new(node.pd_client()),
                 clock: Arc::new(clock),
+                columnar: None,
+                spill: SpillSpace::in_memory(WORKING_MEMORY_BYTES),
                 spawn: Arc::new(NodeSpawn { world: world.clone(), owner }),
             };
             let gateway = Gateway::with_plant(config, bug.of_sql());

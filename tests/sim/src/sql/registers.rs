@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
-use sql::SqlError;
+use session::SqlError;
 
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::workload::register::{KEYS, ReadWay, Registers, WriteOutcome};

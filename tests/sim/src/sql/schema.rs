@@ -13,11 +13,13 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use sql::{SqlError, SqlState, catalog::garbage};
+use session::{SqlError, SqlState, catalog::garbage};
 
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::{
-    check::cleared::{self, History, Look, Span},
+    check::cleared::{
+        History, Look, Span, {self},
+    },
     runtime::{Owner, World},
     workload::{Seat, Workload},
 };

@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rand::Rng;
-use sql::SqlError;
+use session::SqlError;
 
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};
@@ -140,8 +140,8 @@ impl Deeds for Seats {
     fn refusal(error: &SqlError) -> &'static str {
         let shared = error.object.constraint.as_deref().is_some_and(|name| name != "seat_pkey");
         match error.sqlstate {
-            sql::SqlState::UNIQUE_VIOLATION if shared => "shared values refused",
-            sql::SqlState::DEADLOCK_DETECTED => "deadlocks",
+            session::SqlState::UNIQUE_VIOLATION if shared => "shared values refused",
+            session::SqlState::DEADLOCK_DETECTED => "deadlocks",
             _ if is_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "seats in conflict",
             _ => "seats refused",

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use sql::SqlError;
+use session::SqlError;
 
 use super::SqlClient;
 use crate::{

@@ -216,6 +216,15 @@ impl Append {
         let (txn, key) = (self.view(txn), key(list));
         let value = match by_scan {
             false => txn.get(&key).await?,
+            true if !list.is_multiple_of(3) => {
+                let options = kv::SpanOptions { limit: 0, reverse: list % 3 == 1 };
+                let (mut rest, mut found) = (Some(KeyRange::new(key, self::key(list + LISTS as u64))), None);
+                while let Some(span) = rest {
+                    let page = txn.scan_spans(&[span], options).await?.remove(0);
+                    (rest, found) = (page.rest, found.or(page.rows.into_pairs().next().map(|(_, value)| value)));
+                }
+                found
+            }
             true => {
                 let range = KeyRange::new(key, self::key(list + LISTS as u64));
                 let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });

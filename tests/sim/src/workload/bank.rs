@@ -14,8 +14,12 @@ use rand_chacha::ChaCha8Rng;
 use super::{Seat, Workload};
 use crate::{
     check::{
-        counter::{self, Increment},
-        ledger::{self, Ledger, Transfer},
+        counter::{
+            Increment, {self},
+        },
+        ledger::{
+            Ledger, Transfer, {self},
+        },
     },
     runtime::World,
 };

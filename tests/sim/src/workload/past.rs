@@ -18,10 +18,14 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     Seat, Workload,
-    bank::{self, ACCOUNTS, Accounts, INITIAL, Outcome, TABLES},
+    bank::{
+        ACCOUNTS, Accounts, INITIAL, Outcome, TABLES, {self},
+    },
 };
 use crate::{
-    check::ledger::{self, Transfer},
+    check::ledger::{
+        Transfer, {self},
+    },
     cluster::nodes::HASTY_GC,
     runtime::World,
 };

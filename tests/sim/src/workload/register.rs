@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use history::linearizable::{self, Action, Operation};
+use history::linearizable::{
+    Action, Operation, {self},
+};
 use parking_lot::Mutex;
 use proto::keyspace;
 use rand::Rng;

@@ -238,7 +238,7 @@ fn pd_planning_a_removal_below_quorum_is_found() {
 /// Bugs of gateways.
 #[cfg(feature = "sql")]
 mod gateways {
-    use sql::planted::Planted as Sql;
+    use session::planted::Planted as Sql;
 
     use super::{Bug, Kind, must_be_found};
 
@@ -302,6 +302,21 @@ mod gateways {
     #[test]
     fn a_trigger_that_waits_for_no_writer_is_found() {
         must_be_found(Kind::Migrations, 20, Bug::Sql(Sql::TriggerWithoutLock));
+    }
+
+    #[test]
+    fn using_the_old_version_of_a_row_after_a_wait_is_found() {
+        must_be_found(Kind::Warehouse, 5, Bug::Sql(Sql::SkipRecheck));
+    }
+
+    #[test]
+    fn taking_a_changed_key_for_a_deleted_row_is_found() {
+        must_be_found(Kind::Warehouse, 5, Bug::Sql(Sql::LoseMovedRow));
+    }
+
+    #[test]
+    fn updating_a_row_twice_in_one_statement_is_found() {
+        must_be_found(Kind::Warehouse, 5, Bug::Sql(Sql::UpdateTwice));
     }
 
     #[test]

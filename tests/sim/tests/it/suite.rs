@@ -219,6 +219,24 @@ fn transactions_that_see_what_is_committed_do_not_go_round_in_circles() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn stock_is_neither_made_nor_lost_by_the_executor() {
+    suite(
+        Kind::Warehouse,
+        &[
+            "elections",
+            "stock moved by WITH",
+            "stock moved by MERGE",
+            "stock moved by a join that meets a row twice",
+            "stock moved by a function",
+            "keys of bins changed",
+            "stock checked with spills",
+            "moves of stock in conflict",
+        ],
+    );
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn advisory_locks_are_one_sessions_at_a_time() {
     suite(
         Kind::Advisory,

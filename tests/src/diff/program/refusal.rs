@@ -7,14 +7,7 @@ use super::{
 use crate::diff::answer::Answer;
 
 /// Parts of the messages. `docs/sql.md` or `tests/known_failures.txt` names each feature.
-const MISSING_FEATURES: &[&str] = &[
-    "MERGE into a table with partitions, or from which others inherit",
-    "ALTER COLUMN TYPE behind changes of rows",
-    "in one serializable transaction",
-    "changing one row in two parts of a WITH statement",
-    "a volatile function that reads the rows that its statement writes",
-    "a function that writes, in ",
-];
+const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows", "in one serializable transaction"];
 
 /// The missing feature that an answer names.
 pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {

@@ -33,6 +33,8 @@ pub struct Options {
     pub checks_integrity: bool,
     /// Whether the scripts of known kinds, and of what is left open, are printed too.
     pub shows_known: bool,
+    /// The value of `flaredb.columnar` in all sessions. With `auto` each program has its own.
+    pub columnar: &'static str,
 }
 
 /// The results of a run.
@@ -90,7 +92,7 @@ impl fmt::Display for Summary {
 
 /// The script of a seed's program.
 pub fn script(seed: u64) -> String {
-    generate(seed).iter().map(|step| step.to_string() + "\n").collect()
+    generate(seed, "auto").iter().map(|step| step.to_string() + "\n").collect()
 }
 
 async fn start_postgres() -> Result<Postgres> {
@@ -133,7 +135,7 @@ pub async fn compare_programs(
 
 impl Run<'_> {
     async fn examine(&self, tester: &mut Tester, seed: u64) -> Result<()> {
-        let mut program = generate(seed);
+        let mut program = generate(seed, self.options.columnar);
         for round in 0..ROUNDS_MAX {
             let reference = tester.reference(&program).await?;
             let comparison = tester.compare(&program, reference, self.options.checks_integrity).await?;
@@ -170,11 +172,14 @@ impl Run<'_> {
         program: &[Step],
         comparison: Comparison,
     ) -> Result<Option<usize>> {
-        let suspects =
-            Vec::from_iter(known::causes(&comparison, &self.known_kinds, true).into_iter().map(|(_, at)| at));
+        let suspects = Vec::from_iter(known::causes(&comparison, &self.known_kinds).into_iter().map(|(_, at)| at));
         let mut shrinker = Shrinker::new(tester, program.to_vec(), comparison);
         if !shrinker.repeats().await? {
-            (self.found)(&format!("-- does not repeat: {}\n{}", command(seed), shrinker.comparison.script()));
+            (self.found)(&format!(
+                "-- does not repeat: {}\n{}",
+                command(seed, self.options.columnar),
+                shrinker.comparison.script()
+            ));
             let mut summary = self.summary.lock();
             summary.note("FAILED once: a difference that does not repeat".to_owned(), seed);
             summary.races += 1;
@@ -214,13 +219,13 @@ impl Run<'_> {
 
     fn accept(&self, seed: u64, label: String, comparison: &Comparison) {
         if self.options.shows_known {
-            (self.found)(&format!("-- {label}: {}\n{}", command(seed), comparison.script()));
+            (self.found)(&format!("-- {label}: {}\n{}", command(seed, self.options.columnar), comparison.script()));
         }
         self.summary.lock().note(label, seed);
     }
 
     fn fail(&self, seed: u64, symptom: &str, script: &str) {
-        let text = format!("-- {symptom}: {}\n{script}", command(seed));
+        let text = format!("-- {symptom}: {}\n{script}", command(seed, self.options.columnar));
         (self.found)(&text);
         let mut summary = self.summary.lock();
         summary.note(format!("FAILED: {symptom}"), seed);
@@ -228,8 +233,8 @@ impl Run<'_> {
     }
 }
 
-fn command(seed: u64) -> String {
-    format!("./dev diff --programs 1 --seed {seed}")
+fn command(seed: u64, columnar: &str) -> String {
+    format!("./dev diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
 /// Runs the scripts of a text, one a paragraph, and returns those that differ. A script has no facts, so known kinds differ too.

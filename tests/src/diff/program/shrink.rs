@@ -65,8 +65,7 @@ impl<'a> Shrinker<'a> {
 
     /// The first of the `listed` kinds that explains the difference, and the original position of the statement of that kind.
     pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
-        let agrees_after_restart = self.tester.agrees_after_restart(&self.comparison.flaredb).await?;
-        let causes = known::causes(&self.comparison, listed, agrees_after_restart);
+        let causes = known::causes(&self.comparison, listed);
         Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
     }
 

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::{
-    compare::{Comparison, Symptom, Verdict, answers_agree, common_prefix},
+    compare::{Comparison, Symptom, Verdict, common_prefix},
     refusal::{missing_feature, with_refusals},
     server::{Server, Trace, Variant},
     step::Step,
@@ -101,17 +101,5 @@ impl Tester {
             }
         }
         Ok(false)
-    }
-
-    /// Whether PostgreSQL gives all of FlareDB's answers if each statement that has waited starts only after its wait.
-    pub async fn agrees_after_restart(&mut self, flaredb: &Trace) -> Result<bool> {
-        let ends = Vec::from_iter(flaredb.events.iter().filter(|event| event.answer.is_some()).map(|event| event.step));
-        if ends.len() == flaredb.events.len() {
-            return Ok(false);
-        }
-        let steps = with_refusals(&flaredb.steps, flaredb);
-        let reordered = Vec::from_iter(ends.iter().map(|&step| steps[step].clone()));
-        let postgres = self.reference(&reordered).await?;
-        Ok(ends.iter().enumerate().all(|(at, &step)| answers_agree(postgres.answer(at), flaredb.answer(step))))
     }
 }

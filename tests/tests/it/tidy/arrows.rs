@@ -19,24 +19,24 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["proto", "raftstore", "kv", "pd"]),
     ("pg", &[]),
     ("catalog", &["proto", "kv", "pg"]),
-    ("sql", &["proto", "kv", "pg", "catalog"]),
+    ("table", &["proto", "kv", "pg", "catalog"]),
+    ("planner", &["proto", "kv", "pg", "catalog", "table"]),
+    ("executor", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("columnar", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("session", &["proto", "kv", "pg", "catalog", "table", "planner", "executor", "columnar"]),
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
     ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
-    ("server", &["proto", "raftstore", "kv", "pd", "node", "sql", "platform", "tools"]),
+    ("server", &["proto", "raftstore", "kv", "pd", "node", "table", "columnar", "session", "platform", "tools"]),
     ("scripts", &["server", "tests"]),
-    ("sim", &["proto", "raftstore", "kv", "pd", "node", "sql", "history"]),
-    ("tests", &["proto", "raftstore", "kv", "pd", "node", "sql", "history", "platform", "sim"]),
+    ("sim", &["proto", "raftstore", "kv", "pd", "node", "table", "session", "history"]),
+    ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
 ];
 
 /// Outside crates that only the named crates may link, and why.
 const WALLS: &[(&str, &[&str], &str)] = &[
-    (
-        "datafusion",
-        &["sql", "server"],
-        "the store, its simulator and everything under them build in seconds without it",
-    ),
-    ("arrow", &["catalog", "sql", "server"], "rows are bytes below sql"),
+    ("datafusion", &["columnar"], "the store, its simulator and everything under them build in seconds without it"),
+    ("arrow", &["catalog", "table", "planner", "executor", "columnar", "session"], "rows are bytes below sql"),
     ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
@@ -44,7 +44,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["server"], "only server has sockets"),
-    ("sqlparser", &["sql"], "it reads key plans and transaction control; pg reads all DDL"),
+    ("sqlparser", &["session"], "it reads key plans and transaction control; pg reads all DDL"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
     ("raft-engine", &["raftstore"], "one door to the disk"),
     ("raft", &["raftstore"], "nobody else knows how regions agree"),
@@ -103,7 +103,7 @@ fn walls_hold() {
     none("walls", findings);
 }
 
-/// The modules that a file of a crate with one folder names, by `crate::…`. `shown`: what the crate's root hands on, with its module.
+/// The modules that a text names, by `crate::…`. `shown`: what the crate's root hands on, with its module.
 fn named_modules(text: &str, modules: &BTreeSet<String>, shown: &BTreeMap<String, String>) -> BTreeSet<String> {
     let mut names = Vec::new();
     let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join(" ");
@@ -159,27 +159,32 @@ fn circle(arrows: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     found.then(|| way.into_iter().map(str::to_owned).collect())
 }
 
-#[test]
-fn modules_of_pg_import_downwards() {
-    const PLACE: &str = "sql/pg/src/";
-    let files: BTreeMap<String, String> = source::rust_files()
-        .iter()
-        .filter_map(|file| {
-            let name = file.path.strip_prefix(PLACE)?.strip_suffix(".rs")?;
-            Some((name.to_owned(), file.without_inline_tests()))
-        })
-        .collect();
-    let modules: BTreeSet<String> = files.keys().filter(|name| *name != "lib").cloned().collect();
+/// The imports between the top-level modules of a crate under `sql/`. A folder is one module.
+fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let (place, mut texts) = (format!("sql/{name}/src/"), BTreeMap::<String, String>::new());
+    for file in source::rust_files().iter().filter(|file| !file.path.ends_with("/tests.rs")) {
+        if let Some(module) = file.path.strip_prefix(&place).and_then(|path| path.split(['/', '.']).next()) {
+            texts.entry(module.to_owned()).or_default().push_str(&(file.without_inline_tests() + "\n"));
+        }
+    }
     let mut shown = BTreeMap::new();
-    for line in files["lib"].split("pub use ").skip(1) {
+    for line in texts.remove("lib").expect("the crate has a root").split("pub use ").skip(1) {
         let Some((module, names)) = line.split(';').next().and_then(|line| line.split_once("::")) else { continue };
         let names = names.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         shown.extend(names.filter(|name| !name.is_empty()).map(|name| (name.to_owned(), module.to_owned())));
     }
-    let arrows = |name: &String| (name.clone(), named_modules(&files[name], &modules, &shown));
-    let arrows: BTreeMap<String, BTreeSet<String>> = modules.iter().map(arrows).collect();
-    assert!(arrows["run"].contains("statement") && arrows["names"].contains("oids"), "{arrows:?}");
-    none("circles between modules of pg", circle(&arrows).map(|way| way.join(" → ")).into_iter().collect());
+    let modules: BTreeSet<String> = texts.keys().cloned().collect();
+    let others =
+        |name: &String| named_modules(&texts[name], &modules, &shown).into_iter().filter(|to| to != name).collect();
+    modules.iter().map(|name| (name.clone(), others(name))).collect()
+}
+
+#[test]
+fn modules_of_the_sql_crates_import_downwards() {
+    assert!(module_arrows("executor")["operator"].contains("execution"));
+    let crates = ["pg", "catalog", "table", "planner", "executor", "columnar", "session"];
+    let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
+    none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }
 
 /// `-p sim` builds in seconds; the tests of the workspace have SQL in the simulator all the same.
@@ -190,7 +195,8 @@ fn the_simulator_has_sql_on_demand() {
         let package = all.iter().find(|p| name(p) == from).unwrap_or_else(|| panic!("no crate {from}"));
         dependencies(package).iter().find(|d| name(d) == to).unwrap_or_else(|| panic!("{from} needs {to}")).clone()
     };
-    assert_eq!(dependency("sim", "sql")["optional"], true, "sim links sql only with its feature `sql`");
+    assert_eq!(dependency("session", "columnar")["kind"], "dev", "the simulator does not link DataFusion");
+    assert_eq!(dependency("sim", "session")["optional"], true, "sim links session only with its feature `sql`");
     let features = dependency("tests", "sim")["features"].clone();
     assert!(
         features.as_array().is_some_and(|features| features == &["sql", "planted-bugs"]),

@@ -1,7 +1,7 @@
 //! DataFusion is compiled once, whatever is built.
 //!
-//! Cargo unifies features over the packages it is asked to build: `-p sql` could give a crate below DataFusion other features
-//! than `--workspace`, and all of it would be compiled anew (minutes). `sql/Cargo.toml` pins those features; here they are compared.
+//! Cargo unifies features over the packages it is asked to build: `-p columnar` could give a crate below DataFusion other features
+//! than `--workspace`, and all of it would be compiled anew (minutes). `sql/columnar/Cargo.toml` pins those features; here they are compared.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ fn datafusion_is_compiled_once() {
     let below = features(&["-p", "datafusion"]);
     assert!(below.len() > 50, "DataFusion stands on many crates");
     let whole = features(&["--workspace"]);
-    for package in ["sql", "server"] {
+    for package in ["columnar", "session", "server"] {
         let mut differ = Vec::new();
         for (name, known) in features(&["-p", package]) {
             if below.contains_key(&name) && whole.get(&name) != Some(&known) {
@@ -44,7 +44,7 @@ fn datafusion_is_compiled_once() {
         assert!(
             differ.is_empty(),
             "`-p {package}` compiles crates below DataFusion with other features than `--workspace`: pin them in \
-             sql/Cargo.toml\n{}",
+             sql/columnar/Cargo.toml\n{}",
             differ.join("\n")
         );
     }

@@ -2,9 +2,7 @@
 //!
 //! The edited text means in PostgreSQL what the original means, and needs no further correction.
 
-pub(crate) mod plpgsql;
 pub(crate) mod scope;
-pub(crate) mod text;
 
 use std::mem::take;
 
@@ -12,12 +10,36 @@ use rupg_analyze::{Env, figure_colname};
 use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
-use self::{
-    scope::{RowVariable, Scope, is_star, strings},
-    text::{Edits, Tokens},
-};
+use self::scope::{RowVariable, Scope, is_star, strings};
 use super::{conflict_defaults, function_alias, row_expansion, row_lists, text_casts};
-use crate::{lists::children, walk::each_node};
+use crate::{
+    Parsed, Result,
+    parse::{
+        lists::children,
+        parsed::parse,
+        tokens::{Edits, Tokens},
+        walk::each_node,
+    },
+};
+
+impl Parsed {
+    /// The statement with the corrections of its source text, and those edits; `None` if it needs none.
+    pub(crate) fn corrected<E: Env>(
+        &self,
+        parameters: &[u32],
+        env: impl FnOnce() -> E,
+    ) -> Result<Option<(Parsed, Edits)>> {
+        let mut node = self.node.clone();
+        if self.is_corrected || !has_candidates(&mut node) {
+            return Ok(None);
+        }
+        let text = &self.text[..self.range.end];
+        let edits = edits(text, node, Scope::new(&env(), parameters));
+        let Some(text) = edits.apply(text) else { return Ok(None) };
+        let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
+        Ok(corrected.map(|corrected| (Parsed { is_corrected: true, ..corrected }, edits)))
+    }
+}
 
 /// The statements that a definition contains; any other statement itself.
 fn queries(statement: &mut Node) -> Vec<&mut Node> {
@@ -60,7 +82,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
             if let Node::FunctionParameter(parameter) = parameter
                 && let (Some(name), Some(of)) = (&parameter.name, &parameter.argType)
             {
-                let parts = Vec::from_iter(strings(&of.names).map(crate::parsed::quoted));
+                let parts = Vec::from_iter(strings(&of.names).map(crate::parse::parsed::quoted));
                 scope.declare_as(name, &format!("{}{}", parts.join("."), "[]".repeat(of.arrayBounds.len())), false);
             }
         }

@@ -14,7 +14,7 @@ use rupg_catalog::{Catalog, Function};
 use rupg_sql::{Lexer, token};
 
 use super::{installed, is_distinct};
-use crate::parsed::qualified;
+use crate::parse::parsed::qualified;
 
 thread_local! {
     /// The last catalog and its result. The interpreter compiles again whenever it gets another catalog.

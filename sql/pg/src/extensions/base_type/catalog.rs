@@ -18,12 +18,12 @@ use rupg_types::{Value, oid};
 use super::{BaseType, INSTALLED, exactly, installed, own_operator, runtime, within};
 use crate::{
     extensions::ALL,
-    parsed::{not_yet, parse},
+    parse::parsed::{not_yet, parse},
 };
 
 /// Distance from a type's oid to unused oids of the same object.
 const SPARE_OIDS: u32 = 900;
-/// `pg_proc.oid` of `enum_in`. The function is stable, so the engine computes no cast of the type in advance.
+/// `pg_proc.oid` of `enum_in`. The function is stable, so rupg computes no cast of the type in advance.
 const ENUM_IN: u32 = 3506;
 /// The same for `enum_out`.
 const ENUM_OUT: u32 = 3507;

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 
-use rupg_catalog::{Column, FIRST_NORMAL_OID};
+use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
 use super::{BaseType, below, element, is_distinct, within};
+use crate::parse::row_text::{fields, split_row};
 
 /// Changes one value of a base type, which is given as its output. `None` leaves the value and its type.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
@@ -48,7 +49,7 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
 /// The input function of any type.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     if !needs_own_input(of, session) {
-        crate::compat::number_syntax::check_input(of, text, session)?;
+        crate::parse::number_syntax::check_input(of, text, session)?;
         return rupg_func::input(of, text, type_mod, session);
     }
     let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);
@@ -69,39 +70,12 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
     Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
 }
 
-/// The fields of a composite type; none for another type.
-pub(crate) fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
-    let row = rupg_analyze::types::row(rupg_func::base_type(of));
-    let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
-    relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
-}
-
 /// True for a type that contains a base type which is no text.
 fn needs_own_input(of: u32, session: &dyn Session) -> bool {
     of >= FIRST_NORMAL_OID
         && (is_distinct(of)
             || element(of).is_some_and(|element| needs_own_input(element, session))
             || fields(of, session).any(|field| needs_own_input(field.ty, session)))
-}
-
-/// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
-pub(crate) fn split_row(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
-    let (mut fields, mut is_quoted) = (vec![None::<String>], false);
-    loop {
-        match rest.next()? {
-            ')' if !is_quoted => return rest.next().is_none().then_some(fields),
-            ',' if !is_quoted => fields.push(None),
-            letter => {
-                let field = fields.last_mut()?.get_or_insert_default();
-                match letter {
-                    '\\' => field.push(rest.next()?),
-                    '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
-                    _ => field.push(letter),
-                }
-            }
-        }
-    }
 }
 
 fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {

@@ -5,7 +5,7 @@
 //!   GROUP BY a     GROUP BY sort_key(a)          the first row of a group gives `a`
 //! ```
 //!
-//! The row engine and the plans over columns both run the lowered query.
+//! The executor and the plans over columns both run the lowered query.
 
 use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SortGroup, Target, types};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -15,10 +15,9 @@ use rupg_types::{Value, oid};
 
 use super::{
     COMPARISONS, LIKES, MATCHES, below, catalog, each_child, each_operation, element, forms, is_distinct,
-    operator_name, replace, retype,
-    runtime::{self, Function},
+    operator_name, replace, retype, runtime, runtime::Function,
 };
-use crate::{parsed::not_yet, walk::clauses_mut};
+use crate::parse::{parsed::not_yet, walk::clauses_mut};
 
 /// Functions that compare the elements of arrays and give none of the elements back.
 const SEARCHES: [&str; 6] =
@@ -151,7 +150,7 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // The engine negates an operator by its oid, which would bring the old function back.
+                // rupg negates an operator by its oid, which would bring the old function back.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }

@@ -15,7 +15,7 @@ use rupg_types::oid::{ANY, TEXT, TEXT_ARRAY, UNKNOWN, VARCHAR};
 use super::{
     COMPARISONS, LIKES, MATCHES, each_child, each_operation, element, exactly, operator_name, replace, within,
 };
-use crate::{
+use crate::parse::{
     lists::children,
     walk::{clauses_mut, visit_mut},
 };

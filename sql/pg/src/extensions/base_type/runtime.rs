@@ -11,8 +11,9 @@ use rupg_types::{Array, Value, oid};
 use super::{BaseType, Cast, below, element, forms, within};
 use crate::{
     extensions::{Body, citext, number, text},
-    oids::{self, MAX_OBJECTS},
-    parsed::not_yet,
+    oids,
+    oids::MAX_OBJECTS,
+    parse::parsed::not_yet,
 };
 
 /// The functions, in the order of [`FUNCTIONS`].
@@ -24,7 +25,7 @@ pub(super) enum Function {
     Cast,
     /// The value with JSON in place of each value whose base type has a cast to `json`.
     Json,
-    /// Lower case for the letters beyond ASCII, whose case the engine's regular expressions do not know.
+    /// Lower case for the letters beyond ASCII, whose case rupg's regular expressions do not know.
     FoldWide,
     /// NULLIF.
     NullIf,
@@ -65,7 +66,7 @@ impl Function {
     }
 }
 
-/// Makes the functions known to the engine, once in the process.
+/// Makes the functions known to rupg, once in the process.
 pub(super) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

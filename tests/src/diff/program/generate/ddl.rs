@@ -58,7 +58,7 @@ impl Generator {
     pub(super) fn schema_change(&self) -> Vec<Tree> {
         let table = self.table();
         let (name, other) = (&table.name, format!("other{}", self.fresh()));
-        let statements = choose!(self;
+        choose!(self;
             10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
             1 => vec![sql!("REINDEX TABLE {}", name)],
@@ -93,8 +93,7 @@ impl Generator {
             9 if !self.partition_bounds.is_empty() => self.reattach(),
             6 if self.has(Feature::Inheritance) && table.kind == RelationKind::Table =>
                 vec![sql!("CREATE {}TABLE {} () INHERITS ({})", self.maybe(60, || "TEMP "), &other, name), self.initial_rows(&other)],
-        );
-        statements.into_iter().map(|statement| statement.with(Fact::SchemaChange)).collect()
+        )
     }
 
     fn alter_action(&self) -> Tree {

@@ -1,6 +1,6 @@
 //! Statements that write rows. The target has the alias `x`. `input` names a WITH query with the columns `id` and `n`.
 
-use super::{Command, Fact, Feature, Generator, Relation, Tree};
+use super::{Fact, Feature, Generator, Relation, Tree};
 use crate::diff::program::step::{Action, Step};
 
 impl Generator {
@@ -18,7 +18,7 @@ impl Generator {
         choose!(self;
             9 => self.write(),
             3 => sql!(
-                "{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).with(Fact::Returning).or(""),
+                "{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).or(""),
             ),
             5 => self.query(),
             3 if self.has(Feature::Locking) => self.select(self.outputs(), 100),
@@ -33,10 +33,10 @@ impl Generator {
             5 => {
                 let (rows, row) = self.target_rows("FROM", input);
                 sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(row), rows)
-                    .with(Fact::Writes(target.table, Command::Update))
+                    .with(Fact::Writes(target.table))
             },
             2 => sql!("DELETE FROM {} x{}", self.scan(target), self.target_rows("USING", input).0)
-                .with(Fact::Writes(target.table, Command::Delete)),
+                .with(Fact::Writes(target.table)),
         )
     }
 
@@ -86,10 +86,8 @@ impl Generator {
                 "(id, {}) SELECT id + {}, id FROM {} ORDER BY id", self.pick(&["ref", "n"]), offset, input.unwrap_or_default(),
             ).or("(id) VALUES (1)"),
         );
-        let conflict =
-            if is_upsert { self.on_conflict(target).with(Fact::OnConflict(target.table)).or("") } else { sql!("") };
-        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict)
-            .with(Fact::Writes(target.table, Command::Insert))
+        let conflict = if is_upsert { self.on_conflict(target).or("") } else { sql!("") };
+        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict).with(Fact::Writes(target.table))
     }
 
     fn on_conflict(&self, target: &Relation) -> Tree {
@@ -121,15 +119,14 @@ impl Generator {
         let outputs = sql!("x.id + {} AS {}", self.between(0, 3), self.columns().join(", x."));
         let source = sql!("SELECT {} FROM {} x{}", outputs, self.source(&self.relation()), self.filter());
         sql!("MERGE INTO {} x USING ({}) j ON x.id = j.id {}", self.scan(&target), source, Tree::list(" ", 1, arms))
-            .with(Fact::Writes(target.table, Command::Merge))
+            .with(Fact::Writes(target.table))
     }
 
     fn writing_with(&self, returns_rows: bool) -> Tree {
         let (mut parts, mut input) = (Vec::new(), None);
         for name in &["w1", "w2"][..self.pick(&[1, 1, 1, 2])] {
             let target = self.pick(&self.relations);
-            let part =
-                sql!("{} RETURNING x.id, x.n", self.modify(&target, input)).with(Fact::WritingWith(target.table));
+            let part = sql!("{} RETURNING x.id, x.n", self.modify(&target, input));
             parts.push(sql!("{} AS ({})", name, part.or("SELECT 1 AS id, 1 AS n")));
             input = Some(*name);
         }
@@ -145,12 +142,8 @@ impl Generator {
         let field = |column: &&str| format!("\"{}\"", self.datum(column, self.chance(90)).replace('"', "\"\""));
         let lines =
             Vec::from_iter((0..self.between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
-        let filter = self.maybe(10, || sql!(" WHERE id % 2 = 0").with(Fact::CopyFilter));
+        let filter = self.maybe(10, || sql!(" WHERE id % 2 = 0"));
         let tree = sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.name(target), columns.join(", "), filter);
-        Step {
-            session,
-            action: Action::Copy(lines.join(";")),
-            tree: tree.with(Fact::Writes(target.table, Command::Insert)),
-        }
+        Step { session, action: Action::Copy(lines.join(";")), tree: tree.with(Fact::Writes(target.table)) }
     }
 }

@@ -121,8 +121,8 @@ impl Generator {
     /// A call that must happen once for each row. It stands only where SQL fixes the number of calls.
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
-            6 => sql!("note({})", argument).with(Fact::SideEffect),
-            1 => sql!("next_number()").with(Fact::SideEffect).with(Fact::DrawsNumber),
+            6 => sql!("note({})", argument),
+            1 => sql!("next_number()").with(Fact::DrawsNumber),
             2 => sql!("peek()").with(Fact::Uses("peek".into())),
         );
         call.or("1")
@@ -145,10 +145,7 @@ impl Generator {
         if columns.is_empty() {
             columns.push("n");
         }
-        let assignment = |column| {
-            let tree = sql!("{} = {}", column, self.updated_value(column, row));
-            if ["id", "u"].contains(&column) { tree.with(Fact::SetsKey) } else { tree }
-        };
+        let assignment = |column| sql!("{} = {}", column, self.updated_value(column, row));
         Tree::list(", ", 1, columns.into_iter().map(assignment))
     }
 

@@ -34,7 +34,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    fact::{Command, Fact, TableId},
+    fact::{Fact, TableId},
     step::Step,
 };
 use crate::diff::tree::Tree;
@@ -143,7 +143,8 @@ struct Generator {
 }
 
 /// The program of a seed.
-pub fn generate(seed: u64) -> Vec<Step> {
+/// `columnar` is the value of `flaredb.columnar` in its sessions; with `auto` the seed decides.
+pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
     let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
@@ -165,7 +166,7 @@ pub fn generate(seed: u64) -> Vec<Step> {
         steps: Vec::new(),
     };
     generator.schema();
-    generator.workload();
+    generator.workload(if columnar == "auto" && generator.has(Feature::Columnar) { "force" } else { columnar });
     generator.steps
 }
 

@@ -96,7 +96,7 @@ impl Generator {
             ),
             1 => self.invariant_query(source),
             2 if self.has(Feature::VolatileFunctions) => sql!(
-                "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").with(Fact::SideEffect).or("1"),
+                "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").or("1"),
             ).with(Fact::FirstRowOnly),
         )
     }

@@ -1,6 +1,6 @@
 //! Functions and triggers. They record their calls in the table `log`.
 
-use super::{Command, Fact, Feature, Generator, Relation, RelationKind, Tree};
+use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
     /// The rest of CREATE FUNCTION for a function that returns one expression, in one of the languages.
@@ -46,19 +46,19 @@ impl Generator {
         self.emit("CREATE TABLE public.counter AS SELECT 0 AS n");
         self.emit("CREATE FUNCTION public.next_number() RETURNS int LANGUAGE sql AS 'UPDATE counter SET n = n + 1 RETURNING n'");
         let body = self.function_body(self.observation(&self.table()));
-        let volatility = self.pick(&[sql!("STABLE").with(Fact::StableFunction), sql!("VOLATILE")]);
+        let volatility = self.pick(&[sql!("STABLE"), sql!("VOLATILE")]);
         let function = sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", volatility, body);
-        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines("peek".into())));
+        self.emit(function.with(Fact::Defines("peek".into())));
         if self.chance(20) {
             let table = self.table();
-            let default = sql!("ALTER TABLE {} ALTER n SET DEFAULT note(2)", &table.name).with(Fact::SideEffect);
+            let default = sql!("ALTER TABLE {} ALTER n SET DEFAULT note(2)", &table.name);
             self.emit(default.with(Fact::AttachesTo(table.table)));
         }
     }
 
     fn observation(&self, relation: &Relation) -> Tree {
         let aggregate = self.pick(&["count(*)::int", "max(n) + 1"]);
-        sql!("(SELECT {} FROM {})", aggregate, &relation.name).with(Fact::Observes(relation.table)).or("1")
+        sql!("(SELECT {} FROM {})", aggregate, &relation.name).or("1")
     }
 
     pub(super) fn create_trigger(&mut self) {
@@ -86,17 +86,16 @@ impl Generator {
                 (0..self.between(1, 2)).map(|_| self.trigger_action(&target, is_row, timing == "BEFORE")),
             )
         };
-        let options =
-            if is_stable { sql!(" STABLE").with(Fact::StableFunction).or("") } else { self.function_options() };
+        let options = if is_stable { sql!(" STABLE").or("") } else { self.function_options() };
         let body =
             sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Fact::PlPgSql);
         let function =
             sql!("CREATE FUNCTION public.{}() RETURNS trigger{} LANGUAGE plpgsql AS $${}$$", &name, options, body);
-        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines(name.clone())));
+        self.emit(function.with(Fact::Defines(name.clone())));
 
         let row = [("DELETE", "NEW."), ("INSERT", "OLD.")].into_iter().find(|(event, _)| !events.contains(event));
         let level = match row {
-            _ if !is_row => sql!("STATEMENT").with(Fact::StatementTrigger),
+            _ if !is_row => sql!("STATEMENT"),
             Some((_, row)) if !is_instead => sql!("ROW{}", self.maybe(30, || sql!(" WHEN ({})", self.predicate(row)))),
             _ => sql!("ROW"),
         };
@@ -117,14 +116,13 @@ impl Generator {
             2 => log(sql!("NULL")),
             8 if is_row => log(sql!("concat(OLD, ' ', NEW)")),
             2 if !(is_row && is_before) => log(self.observation(target)),
-            1 => log(sql!(self.pick(&["current_user", "pg_trigger_depth()"])).with(Fact::RecordsCaller).or("NULL")),
+            1 => log(sql!(self.pick(&["current_user", "pg_trigger_depth()"])).or("NULL")),
             1 if is_row => sql!(
                 "DECLARE r log; BEGIN SELECT TG_OP AS op, NEW.s AS s INTO r; INSERT INTO log {}; END;",
                 self.pick(&["VALUES (r.*)", "SELECT r.*"]),
             ),
             1 if is_row => sql!("IF NEW.n > 3 AND {} THEN RAISE 'rejected'; END IF;", self.predicate("NEW.").or("true")),
-            4 if is_row && is_before => sql!("IF TG_OP <> 'DELETE' THEN NEW.n := {}; END IF;", self.integer("NEW."))
-                .with(Fact::ChangesNewRow),
+            4 if is_row && is_before => sql!("IF TG_OP <> 'DELETE' THEN NEW.n := {}; END IF;", self.integer("NEW.")),
             2 if is_row && is_before => sql!("IF TG_OP = 'INSERT' THEN NEW.n := {}; END IF;", self.observation(target)),
             2 if is_row && is_before => sql!(
                 "IF {}{} THEN RETURN NULL; END IF;",
@@ -133,7 +131,7 @@ impl Generator {
             // Only earlier tables are written, so triggers do not fire each other for ever.
             4 if is_row && target.table > 0 =>
                 sql!("UPDATE t{} SET n = n + 1 WHERE id = coalesce(NEW.ref, OLD.ref);", target.table - 1)
-                    .with(Fact::Writes(target.table - 1, Command::Update)),
+                    .with(Fact::Writes(target.table - 1)),
         )
     }
 
@@ -153,7 +151,7 @@ impl Generator {
             )
         });
         let function = sql!("CREATE FUNCTION public.{}(int) RETURNS int{} {}", &name, self.function_options(), body);
-        self.emit(function.with(Fact::FunctionBody).with(Fact::Defines(name.clone())));
+        self.emit(function.with(Fact::Defines(name.clone())));
         self.routines.push(name);
     }
 
@@ -164,7 +162,6 @@ impl Generator {
     /// A PL/pgSQL block that ends with `last`.
     pub(super) fn block(&self, last: &str) -> Tree {
         sql!("DECLARE result int; r record; BEGIN {} {}END", self.several(" ", 3, || self.block_statement()), last)
-            .with(Fact::FunctionBody)
     }
 
     fn block_statement(&self) -> Tree {

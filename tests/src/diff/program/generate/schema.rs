@@ -100,10 +100,7 @@ impl Generator {
         let action = |event| self.maybe(75, || format!(" ON {event} {}", self.pick(&actions)));
         let key = if self.chance(70) { parent.keys[0] } else { self.pick(&parent.keys) };
         let clauses = sql!("{}{}{}", action("DELETE"), action("UPDATE"), self.maybe(15, || self.deferral()));
-        Some(
-            sql!("FOREIGN KEY (ref) REFERENCES {} ({}){}", &parent.name, key, clauses)
-                .with(Fact::ForeignKey(child, parent.table)),
-        )
+        Some(sql!("FOREIGN KEY (ref) REFERENCES {} ({}){}", &parent.name, key, clauses))
     }
 
     fn create_table(&mut self, table: TableId) {
@@ -172,7 +169,7 @@ impl Generator {
             30 if parent.keys.is_empty() && self.has(Feature::TimeZones) =>
                 ("RANGE (at)", ["FOR VALUES FROM ('2024-01-01') TO ('2024-01-02')", "DEFAULT"]),
         );
-        self.emit(sql!("{} PARTITION BY {}", definition, key).with(Fact::Partitioned(parent.table)));
+        self.emit(sql!("{} PARTITION BY {}", definition, key));
         for (at, bound) in bounds.into_iter().enumerate() {
             let name = format!("{}_p{at}", parent.name);
             self.emit(sql!("CREATE TABLE public.{} PARTITION OF {} {}", &name, &parent.name, bound));
@@ -213,9 +210,8 @@ impl Generator {
 
     fn create_view(&mut self) {
         let (base, name) = (self.relation(), format!("v{}", self.fresh()));
-        let options = self.maybe(25, || {
-            sql!(" WITH ({})", self.pick(&[sql!("security_barrier").with(Fact::Barrier), sql!("security_invoker")]))
-        });
+        let options =
+            self.maybe(25, || sql!(" WITH ({})", self.pick(&[sql!("security_barrier"), sql!("security_invoker")])));
         let condition = if self.chance(65) { self.predicate("x.").or("true") } else { self.condition("x.") };
         let check = self.maybe(25, || sql!(" WITH {} CHECK OPTION", self.pick(&["LOCAL", "CASCADED"])));
         let query = sql!("SELECT x.* FROM {} x WHERE {}", self.scan(&base), condition);

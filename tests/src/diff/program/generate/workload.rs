@@ -19,12 +19,12 @@ struct SessionModel {
 }
 
 impl Generator {
-    pub(super) fn workload(&mut self) {
+    pub(super) fn workload(&mut self, columnar: &str) {
         let count = if self.has(Feature::Concurrency) { self.pick(&[2, 2, 3]) } else { self.pick(&[1, 1, 2]) };
         let mut sessions = Vec::from_iter(('a'..).take(count).map(|name| SessionModel { name, ..Default::default() }));
         for session in &mut sessions {
-            if self.has(Feature::Columnar) {
-                self.steps.push(Step::simple(session.name, "SET flaredb.compute_by = 'columns'"));
+            if columnar != "auto" {
+                self.steps.push(Step::simple(session.name, format!("SET flaredb.columnar = '{columnar}'")));
             }
             self.steps.extend(self.setting(false).map(|setting| Step::simple(session.name, setting)));
             if self.has(Feature::PreparedStatements) {
@@ -94,7 +94,7 @@ impl Generator {
             5 if self.has(Feature::Copy) => vec![self.copy(name, &self.stored_relation())],
             5 if self.has(Feature::Copy) && in_block && is_alone => {
                 let table = self.table();
-                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::SchemaChange).with(Fact::Rewrites);
+                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::Rewrites);
                 vec![Step::simple(name, truncate), self.copy(name, &table)]
             },
             2 if self.has(Feature::Routines) => one(sql!("DO $${}$$", self.block(""))),
@@ -173,7 +173,7 @@ impl Generator {
     fn sequence_statement(&self) -> Tree {
         choose!(self;
             3 => sql!("SELECT nextval('seq')"),
-            2 => self.select(sql!("nextval('seq')").with(Fact::SideEffect).or("1"), 0),
+            2 => self.select(sql!("nextval('seq')").or("1"), 0),
             1 => sql!("SELECT currval('seq')"),
             2 => sql!("SELECT setval('seq', {})", self.fresh()),
             3 => sql!("SELECT last_value FROM seq"),
@@ -183,8 +183,7 @@ impl Generator {
     fn explicit_lock(&self) -> Tree {
         let modes = ["ROW EXCLUSIVE", "SHARE", "EXCLUSIVE", "ACCESS EXCLUSIVE"];
         choose!(self;
-            2 => sql!("LOCK TABLE {} IN {} MODE{}", self.scan(&self.relation()), self.pick(&modes), self.maybe(20, || " NOWAIT"))
-                .with(Fact::LocksTable),
+            2 => sql!("LOCK TABLE {} IN {} MODE{}", self.scan(&self.relation()), self.pick(&modes), self.maybe(20, || " NOWAIT")),
             1 => sql!("SELECT pg_{}advisory_xact_lock{}(1)", self.pick(&["", "try_"]), self.pick(&["", "_shared"])),
         )
     }

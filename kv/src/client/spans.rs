@@ -1,0 +1,273 @@
+//! The first page of each of many spans, with one request for each region.
+//!
+//! Nothing is kept between calls: a page says what is left of its span. A caller that writes meanwhile reads through a statement's
+//! view ([`Txn::as_statement`]).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    channel::oneshot,
+    future::{BoxFuture, try_join_all},
+};
+use proto::{
+    KeyRange, RegionId,
+    wire::{self, OwnWrites, ScanSpansRequest, SpanExtent, kv_request::Body, kv_response},
+};
+
+use super::{
+    Client, Route, Txn,
+    backoff::Backoff,
+    buffer::Own,
+    near::Source,
+    read::{At, unexpected, wrong_answer},
+    resolver::LockWait,
+    route::Deadline,
+    spill::Spilled,
+    txn::State,
+};
+use crate::{Error, PackedRows, error::Refusal, packed};
+
+/// Spans of one request at most: it bounds how long a store works for one caller.
+const MAX_SPANS: usize = 1024;
+/// Bytes of the rows of one call, roughly. The regions share them.
+const PAGE_BYTES: u64 = 1 << 20;
+
+/// How spans are read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpanOptions {
+    /// Rows of each page at most; 0: only its bytes are bounded.
+    pub limit: usize,
+    /// From the end of each span to its start.
+    pub reverse: bool,
+}
+
+/// The first rows of a span. It may be short or empty though more rows follow.
+#[derive(Clone, Debug, Default)]
+pub struct SpanPage {
+    /// In the order of the scan.
+    pub rows: PackedRows,
+    /// What is left of the span; `None` at its end.
+    pub rest: Option<KeyRange>,
+}
+
+impl SpanPage {
+    /// The part of `span` whose rows it has; `None` if the span was not begun.
+    fn covered(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
+        match &self.rest {
+            None => Some(span.clone()),
+            Some(rest) if rest == span => None,
+            Some(rest) if reverse => Some(KeyRange::new(rest.end.clone(), span.end.clone())),
+            Some(rest) => Some(KeyRange::new(span.start.clone(), rest.start.clone())),
+        }
+    }
+}
+
+/// What a scan that has reached `border` has left of `span`. An empty border is the end of all keys.
+fn rest_of(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
+    match reverse {
+        _ if border.is_empty() => None,
+        true => (span.start < *border).then(|| KeyRange::new(span.start.clone(), border.clone())),
+        false => (span.end.is_empty() || *border < span.end).then(|| KeyRange::new(border.clone(), span.end.clone())),
+    }
+}
+
+impl Txn {
+    /// One page for each of `spans`, with the transaction's own writes. The spans may overlap and have any order. At least the first
+    /// span makes progress. A serializable transaction remembers what the pages cover.
+    pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
+        let mut at = self.at(self.read_ts().await?);
+        // The first spill may begin while the request is under way.
+        at.own =
+            (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
+        let parts_left = |state: &State| state.spilled.as_ref().map_or(0, Spilled::parts_left);
+        loop {
+            let before = parts_left(&self.inner.state.lock());
+            let mut pages = self.asking().read_spans(spans, options, at).await?;
+            let mut state = self.inner.state.lock();
+            // Writes that have left this memory meanwhile may have reached the stores after the read.
+            if parts_left(&state) != before {
+                continue;
+            }
+            if state.buffer.len() > 0 || state.spilled.is_some() || state.reads.is_some() {
+                for (span, page) in spans.iter().zip(&mut pages) {
+                    self.complete_page(&mut state, span, options, page)?;
+                }
+            }
+            return Ok(pages);
+        }
+    }
+
+    /// The same for one span, in a task of its own: for a long scan that still works on the page before.
+    pub fn scan_span_ahead(
+        &self,
+        span: KeyRange,
+        options: SpanOptions,
+    ) -> BoxFuture<'static, Result<Vec<SpanPage>, Error>> {
+        let (txn, (send, receive)) = (self.clone(), oneshot::channel());
+        let task = async move {
+            // Nobody receives when the scan was dropped.
+            let _ = send.send(txn.scan_spans(&[span], options).await);
+        };
+        self.inner.client.inner.spawn.spawn_beside(task.boxed());
+        receive.map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
+    }
+
+    /// Merges the own writes into a store's page, and records the read.
+    fn complete_page(
+        &self,
+        state: &mut State,
+        span: &KeyRange,
+        options: SpanOptions,
+        page: &mut SpanPage,
+    ) -> Result<(), Error> {
+        let Some(covered) = page.covered(span, options.reverse) else { return Ok(()) };
+        if let Some(key) = self.key_with_two_versions(state, &covered) {
+            return Err(Error::Conflict { key });
+        }
+        match state.spilled.as_ref().and_then(Spilled::leaving) {
+            Some(_) => merge(page, span, options, state.own_in(&covered, self.generation()).into_iter()),
+            None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
+        }
+        if let Some(reads) = &mut state.reads {
+            reads.add(&page.covered(span, options.reverse).unwrap_or(covered));
+        }
+        Ok(())
+    }
+}
+
+/// Puts `own`, the ascending writes of the keys that a page covers, in the place of the store's rows. The page ends at its limit.
+fn merge(
+    page: &mut SpanPage,
+    span: &KeyRange,
+    options: SpanOptions,
+    mut own: impl DoubleEndedIterator<Item = (Bytes, Own)>,
+) {
+    let SpanOptions { limit, reverse } = options;
+    let own = std::iter::from_fn(|| if reverse { own.next_back() } else { own.next() });
+    let mut own = own.filter(|(_, write)| *write != Own::Unknown).peekable();
+    if own.peek().is_none() {
+        return;
+    }
+    let stored = std::mem::take(&mut page.rows);
+    let (mut buffer, mut rows, mut last) = (Vec::with_capacity(stored.buffer().len()), 0, Vec::new());
+    let mut stored = stored.iter().peekable();
+    loop {
+        let ahead = stored.peek().map(|(key, _)| *key);
+        let write =
+            own.next_if(|(key, _)| ahead.is_none_or(|ahead| if reverse { **key >= *ahead } else { **key <= *ahead }));
+        let row = stored.next_if(|(key, _)| write.as_ref().is_none_or(|(written, _)| **written == **key));
+        let (key, value) = match (&write, row) {
+            (Some((key, Own::Value(value))), _) => (&key[..], &value[..]),
+            (Some(_), _) => continue,
+            (None, Some(row)) => row,
+            (None, None) => break,
+        };
+        if rows > 0 && (rows == limit || buffer.len() as u64 >= 2 * PAGE_BYTES) {
+            page.rest = rest_of(span, &Bytes::copy_from_slice(if reverse { &last } else { key }), reverse);
+            break;
+        }
+        packed::push(&mut buffer, key, value);
+        key.clone_into(&mut last);
+        rows += 1;
+    }
+    page.rows = PackedRows::new(buffer, rows);
+}
+
+impl Client {
+    async fn read_spans(&self, spans: &[KeyRange], options: SpanOptions, at: At) -> Result<Vec<SpanPage>, Error> {
+        match spans {
+            [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
+            _ => Box::pin(self.read_regions(spans, options, at)).await,
+        }
+    }
+
+    /// Asks the regions in which the spans begin, in parallel.
+    async fn read_regions(&self, spans: &[KeyRange], options: SpanOptions, at: At) -> Result<Vec<SpanPage>, Error> {
+        let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
+        let (deadline, mut last) = (self.deadline(), None::<Route>);
+        for (place, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
+            let route = match last.take().filter(|route| route.region.range.covers(span)) {
+                Some(route) => route,
+                None => self.locate_span(span, options.reverse, deadline).await?,
+            };
+            let (places, spans) = groups.entry(last.insert(route).region.id).or_default();
+            places.push(place);
+            spans.push(span);
+        }
+        let (max_bytes, mut reads) = (PAGE_BYTES.div_ceil(groups.len().max(1) as u64), Vec::new());
+        for (_, spans) in groups.values() {
+            reads.push(self.read_region_spans(spans, options, at, max_bytes));
+        }
+        let answers = try_join_all(reads).await?;
+        let mut pages = vec![SpanPage::default(); spans.len()];
+        for ((places, _), answer) in groups.values().zip(answers) {
+            places.iter().zip(answer).for_each(|(place, page)| pages[*place] = page);
+        }
+        Ok(pages)
+    }
+
+    async fn locate_span(&self, span: &KeyRange, reverse: bool, deadline: Deadline) -> Result<Route, Error> {
+        if reverse { self.locate_before(span, deadline).await } else { self.locate(&span.start, deadline).await }
+    }
+
+    /// Spans that began in one region a moment ago. Should borders have moved, they take several requests.
+    async fn read_region_spans(
+        &self,
+        spans: &[&KeyRange],
+        SpanOptions { limit, reverse }: SpanOptions,
+        At { ts, from, own }: At,
+        mut max_bytes: u64,
+    ) -> Result<Vec<SpanPage>, Error> {
+        let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockWait::reading_range(ts));
+        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from == Source::Nearest);
+        while pages.len() < spans.len() && max_bytes > 0 {
+            let pending = &spans[pages.len()..];
+            let route = self.locate_span(pending[0], reverse, deadline).await?;
+            let (spans, passed) = (parts_in(&route.region.range, pending, reverse), wait.passed());
+            let (read_ts, limit, asked) = (ts.0, limit as u64, spans.len());
+            let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
+            let reply = match std::mem::take(&mut ask_near) {
+                true => Box::pin(self.ask_own(&route, request, deadline)).await,
+                false => {
+                    let attempt = self.attempt_from(&route, from, request, backoff.patience(), deadline).await;
+                    self.settle(attempt, &mut backoff, deadline).await?
+                }
+            };
+            let mut response = match reply.map(|reply| reply.response.body) {
+                None => continue,
+                Some(Some(kv_response::Body::ScanSpans(response))) if response.pages.len() <= asked => response,
+                Some(_) => return Err(wrong_answer("span scan")),
+            };
+            max_bytes = max_bytes.saturating_sub(response.rows.len() as u64);
+            let region_border = if reverse { &route.region.range.start } else { &route.region.range.end };
+            for (span, SpanExtent { bytes, more, resume_key }) in pending.iter().zip(response.pages) {
+                let rows = (bytes <= response.rows.len() as u64).then(|| response.rows.split_to(bytes as usize));
+                let rows = rows.and_then(PackedRows::parse).ok_or_else(|| wrong_answer("span scan"))?;
+                pages.push(SpanPage {
+                    rows,
+                    rest: rest_of(span, if more { &resume_key } else { region_border }, reverse),
+                });
+            }
+            match response.error.map(Refusal::from) {
+                None => {}
+                Some(Refusal::Locked(lock)) => Box::pin(self.clear_lock(&lock, &mut wait, deadline)).await?,
+                Some(refusal) => return Err(unexpected(refusal)),
+            }
+        }
+        let unread = &spans[pages.len()..];
+        pages.extend(unread.iter().map(|span| SpanPage { rows: PackedRows::default(), rest: Some((*span).clone()) }));
+        Ok(pages)
+    }
+}
+
+/// The parts within `region` of the first spans, as long as their scans begin there.
+fn parts_in(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
+    let part = |span: &&KeyRange| {
+        let part = if region.covers(span) { (*span).clone() } else { region.intersect(span)? };
+        let begins_here = if reverse { part.end == span.end } else { part.start == span.start };
+        begins_here.then_some(wire::KeyRange { start_key: part.start, end_key: part.end })
+    };
+    spans.iter().take(MAX_SPANS).map_while(part).collect()
+}

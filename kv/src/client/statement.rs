@@ -1,0 +1,60 @@
+//! Statements of a transaction: which of its writes they read, and which they have made (PostgreSQL's command ids).
+
+use super::{Txn, buffer::NEWEST, marks::Mark};
+
+/// Whether a transaction has changed a row since one of its statements began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OwnChange {
+    /// It has not, or the handle is not a statement's.
+    #[default]
+    None,
+    /// The last change was made through a handle of this statement.
+    ThisStatement,
+    /// The last change was made through another handle: by a trigger or a function that the statement has called.
+    LaterStatement,
+}
+
+impl Txn {
+    /// A handle for a new statement: of the transaction's writes it reads those that were made before now.
+    /// A handle of that kind gives a clone of itself.
+    #[must_use]
+    pub fn as_statement(&self) -> Txn {
+        let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
+        Txn { statement: Some(statement), reads_newest: false, ..self.clone() }
+    }
+
+    /// A handle of the same statement that reads all of the transaction's writes, as checks of constraints do.
+    #[must_use]
+    pub fn reading_newest(&self) -> Txn {
+        Txn { reads_newest: true, ..self.clone() }
+    }
+
+    /// Who has changed `key` since this handle's statement began. `None` when such a change may have been spilled:
+    /// [`Txn::lock_rows`] tells then.
+    pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
+        let state = self.inner.state.lock();
+        match state.newest_write(key) {
+            Some((generation, _)) => Some(self.change_in(generation)),
+            None => state.spilled.is_none().then_some(OwnChange::None),
+        }
+    }
+
+    /// Who has made a write of this generation.
+    pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
+        match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
+            None => OwnChange::None,
+            Some(statement) if statement.has_written_in(generation) => OwnChange::ThisStatement,
+            Some(_) => OwnChange::LaterStatement,
+        }
+    }
+
+    /// The place up to which this handle reads the transaction's writes; `None`: it reads all.
+    pub(crate) fn view(&self) -> Option<&Mark> {
+        self.statement.as_ref().filter(|_| !self.reads_newest)
+    }
+
+    /// The newest generation of writes that this handle sees.
+    pub(crate) fn generation(&self) -> u64 {
+        self.view().map_or(NEWEST, Mark::generation)
+    }
+}

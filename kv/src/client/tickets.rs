@@ -1,0 +1,52 @@
+//! Taking and depositing tickets; `tickets.rs` of the crate says what they promise.
+
+use bytes::Bytes;
+use proto::{
+    Timestamp,
+    wire::{TicketDeposit, TicketsRequest, TicketsResponse, kv_request::Body, kv_response},
+};
+
+use super::{
+    Client,
+    read::{unexpected, wrong_answer},
+};
+use crate::Error;
+
+/// What a leader had of a key's tickets.
+#[derive(Debug)]
+pub struct Tickets {
+    /// How many were left before the call. The caller has got the first of them, as many as it asked for.
+    pub left: u64,
+    /// The value of their version; says nothing if none were left.
+    pub value: Bytes,
+    /// A deposit with the same leader.
+    deposit: TicketsRequest,
+}
+
+impl Client {
+    /// Takes up to `count` tickets of the key's newest version, of those that were deposited with `tag`.
+    pub async fn take_tickets(&self, key: Bytes, tag: u64, count: u64) -> Result<Tickets, Error> {
+        let request = TicketsRequest { key, tag, take: count, deposit: None };
+        let TicketsResponse { left, value, region_id, term, .. } = self.call_tickets(&request).await?;
+        let deposit = Some(TicketDeposit { region_id, term, ..TicketDeposit::default() });
+        Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
+    }
+
+    /// Leaves `count` tickets of a version that the caller has committed with the leader that gave `earlier`, under the same key
+    /// and tag. At most once for a version. They are lost if the region has another leader by now.
+    pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
+        let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
+        self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)
+    }
+
+    async fn call_tickets(&self, request: &TicketsRequest) -> Result<TicketsResponse, Error> {
+        let (_, reply) = self.call(&request.key, self.deadline(), || Body::Tickets(request.clone())).await?;
+        match reply.response.body {
+            Some(kv_response::Body::Tickets(TicketsResponse { error: Some(error), .. })) => {
+                Err(unexpected(error.into()))
+            }
+            Some(kv_response::Body::Tickets(response)) => Ok(response),
+            _ => Err(wrong_answer("ticket")),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The commits of foreign keys: a child's under a shared key, and a parent's under a guard. Both take one round, unless a lock was lost.
+
+use std::sync::atomic::AtomicUsize;
+
+use proto::wire::{RowLocksAction, kv_request::Body};
+
+use super::*;
+use crate::{CommitOptions, Error, Floor, OnLocked, RowLock, RowLockMode, Txn};
+
+const PARENT: Bytes = Bytes::from_static(b"a");
+/// Keys of children, in two other regions.
+const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
+
+/// Counts the questions whether row locks stand. Only a commit with two phases, or one with a floor from PD, asks them.
+struct Proofs {
+    service: Service,
+    count: AtomicUsize,
+}
+
+#[async_trait]
+impl Rpc for Proofs {
+    async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
+        let is_proof = matches!(&request.body, Some(Body::RowLocks(asked)) if asked.action() == RowLocksAction::Check);
+        self.count.fetch_add(is_proof.into(), Ordering::Relaxed);
+        Ok(self.service.call(request).await)
+    }
+
+    fn local_store(&self) -> Option<StoreId> {
+        None
+    }
+}
+
+/// A store with the parent, whose regions have all committed once, and a client that counts.
+async fn start() -> (Local, Client, Arc<Proofs>) {
+    let local = Local::start(&["d".into(), "m".into()], None);
+    let proofs = Arc::new(Proofs { service: local.service.clone(), count: 0.into() });
+    let client = Client::with_config(
+        proofs.clone(),
+        local.pd.clone(),
+        local.clock.clone(),
+        local.spawn.clone(),
+        ClientConfig::default(),
+    );
+    for key in [PARENT, "f".into(), "y".into()] {
+        let txn = client.begin().await.unwrap();
+        txn.put(key, "1").unwrap();
+        commit(&txn, Floor::StartTs).await.unwrap();
+    }
+    (local, client, proofs)
+}
+
+async fn commit(txn: &Txn, floor: Floor) -> Result<Timestamp, Error> {
+    txn.commit(CommitOptions { floor, max_commit_ts: None }).await
+}
+
+async fn lock_parent(client: &Client, mode: RowLockMode) -> Txn {
+    let txn = client.begin().await.unwrap();
+    txn.lock_rows(&[PARENT], &RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() })
+        .await
+        .unwrap();
+    txn
+}
+
+async fn add_children(client: &Client, count: usize) -> Txn {
+    let txn = lock_parent(client, RowLockMode::KeyShare).await;
+    CHILDREN[..count].iter().for_each(|key| txn.insert(*key, "child").unwrap());
+    txn
+}
+
+async fn lose_lock(txn: &Txn) {
+    txn.client().rows_released(txn.start_ts(), [(STORE, vec![PARENT])].into()).await;
+}
+
+#[tokio::test]
+async fn a_child_commits_in_one_round_unless_a_later_read_has_passed() {
+    for (count, is_read) in [(1, false), (2, false), (1, true), (2, true)] {
+        let (_local, client, proofs) = start().await;
+        let child = add_children(&client, count).await;
+        let reader = client.begin().await.unwrap();
+        if is_read {
+            assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
+        }
+        let committed = commit(&child, Floor::StartTs).await.unwrap();
+        assert_eq!((committed > reader.start_ts(), proofs.count.load(Ordering::Relaxed)), (is_read, is_read.into()));
+    }
+}
+
+#[tokio::test]
+async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing() {
+    for (count, floor) in [(1, Floor::StartTs), (2, Floor::StartTs), (1, Floor::Pd)] {
+        for looks_first in [false, true] {
+            let (_local, client, _) = start().await;
+            let child = add_children(&client, count).await;
+            lose_lock(&child).await;
+            let next = lock_parent(&client, RowLockMode::KeyWrite).await;
+            let early = if looks_first { Some(next.get(CHILDREN[0]).await.unwrap()) } else { None };
+            let is_committed = commit(&child, floor).await.is_ok();
+            assert_eq!(is_committed, !looks_first && floor == Floor::StartTs);
+            assert_eq!(early.unwrap_or(next.get(CHILDREN[0]).await.unwrap()).is_some(), is_committed);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
+    for (is_lost, is_reelected) in [(false, false), (true, false), (false, true)] {
+        let (local, client, proofs) = start().await;
+        let parent = lock_parent(&client, RowLockMode::KeyWrite).await;
+        parent.delete(PARENT).unwrap();
+        parent.guard_rows([PARENT]);
+        if is_lost {
+            lose_lock(&parent).await;
+        }
+        if is_reelected {
+            local.elect_again();
+        }
+        let refusal = commit(&parent, Floor::StartTs).await.err();
+        assert_eq!(refusal, (is_lost || is_reelected).then_some(Error::Conflict { key: PARENT }));
+        assert_eq!(proofs.count.load(Ordering::Relaxed), 0);
+    }
+}

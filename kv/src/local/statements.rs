@@ -1,0 +1,158 @@
+//! What the executor relies on: pages of many spans, who has changed a row, and rows that move while they are waited for.
+
+use super::*;
+use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowFate, RowLock, RowLockMode, SpanOptions, Txn};
+
+const LOCK: RowLock =
+    RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
+
+fn key(number: u8) -> Bytes {
+    vec![b'k', number].into()
+}
+
+/// Three regions with the even keys below 30. Every call of `make_room` spills.
+async fn filled() -> Local {
+    let local =
+        Local::start_with(&[key(10), key(21)], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });
+    let txn = local.client.begin().await.unwrap();
+    (0..30).step_by(2).for_each(|number| txn.put(key(number), key(number)).unwrap());
+    commit(txn).await;
+    local
+}
+
+async fn commit(txn: Txn) {
+    txn.commit(CommitOptions::default()).await.unwrap();
+}
+
+async fn lock(txn: &Txn, number: u8) -> LockedRow {
+    txn.lock_rows(&[key(number)], &LOCK).await.unwrap().remove(0)
+}
+
+async fn assert_spans_equal_gets(txn: &Txn) {
+    let keys = Vec::from_iter((0..32).map(key));
+    let spans = [(12, 25), (0, 32), (5, 5), (3, 10), (21, 22), (10, 21), (1, 7)];
+    let mut spans = Vec::from(spans.map(|(start, end)| KeyRange::new(key(start), key(end))));
+    spans.push(KeyRange::default());
+    for (limit, reverse) in [(2, true), (1, false), (1, true), (3, false), (0, true), (0, false)] {
+        let options = SpanOptions { limit, reverse };
+        for (span, mut page) in spans.iter().zip(txn.scan_spans(&spans, options).await.unwrap()) {
+            let mut rows = Vec::new();
+            loop {
+                assert!(limit == 0 || page.rows.len() <= limit);
+                rows.extend(page.rows.into_pairs());
+                let Some(rest) = page.rest else { break };
+                page = txn.scan_span_ahead(rest, options).await.unwrap().remove(0);
+            }
+            if reverse {
+                rows.reverse();
+            }
+            let found = keys.iter().zip(txn.get_many(&keys).await.unwrap()).filter(|(key, _)| span.contains(key));
+            assert_eq!(
+                rows,
+                Vec::from_iter(found.filter_map(|(key, value)| Some((key.clone(), value?)))),
+                "{span:?} {options:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
+    let local = filled().await;
+    let (txn, later) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    assert_spans_equal_gets(&txn).await;
+    later.delete(key(14)).unwrap();
+    later.put(key(15), "later").unwrap();
+    commit(later).await;
+    [1, 2, 3, 9, 21, 31].into_iter().for_each(|number| txn.put(key(number), "own").unwrap());
+    [4, 6, 20].into_iter().for_each(|number| txn.delete(key(number)).unwrap());
+    let view = txn.as_statement();
+    txn.delete(key(3)).unwrap();
+    for _ in 0..2 {
+        assert_spans_equal_gets(&txn).await;
+        assert_spans_equal_gets(&view).await;
+        txn.make_room().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_statement_tells_its_changes_from_those_of_its_triggers() {
+    let local = filled().await;
+    let txn = local.client.begin().await.unwrap();
+    txn.put(key(0), "before").unwrap();
+    let statement = txn.as_statement();
+    statement.put(key(2), "own").unwrap();
+    statement.reading_newest().as_statement().delete(key(4)).unwrap();
+    statement.reading_newest().delete(key(6)).unwrap();
+    for _ in 0..2 {
+        use OwnChange::{LaterStatement, None, ThisStatement};
+        for (number, change) in [(0, None), (2, ThisStatement), (4, LaterStatement), (6, ThisStatement), (8, None)] {
+            assert_eq!(lock(&statement, number).await.own_change, change);
+        }
+        txn.make_room().await.unwrap();
+    }
+}
+
+fn move_row(txn: &Txn, from: u8, to: u8) {
+    txn.delete_moved(key(from), Some(key(to))).unwrap();
+    txn.insert(key(to), "moved").unwrap();
+}
+
+#[tokio::test]
+async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
+    let local = filled().await;
+    let (waiter, first) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    [(2, 3), (0, 2), (3, 25), (4, 5)].into_iter().for_each(|(from, to)| move_row(&first, from, to));
+    [5, 6].into_iter().for_each(|number| first.delete(key(number)).unwrap());
+    [5, 6].into_iter().for_each(|number| first.insert(key(number), "another").unwrap());
+    let savepoint = first.savepoint();
+    move_row(&first, 8, 9);
+    first.roll_back_to(&savepoint).await.unwrap();
+    first.put(key(8), "updated").unwrap();
+    commit(first).await;
+    let second = local.client.begin().await.unwrap();
+    move_row(&second, 25, 27);
+    commit(second).await;
+    for (old, new) in [(0, Some(2)), (2, Some(27)), (4, None), (6, None), (8, Some(8))] {
+        let (found, row) = waiter.follow_row(key(old), lock(&waiter, old).await, &LOCK).await.unwrap();
+        assert_eq!(row.value.map(|_| found), new.map(key));
+    }
+}
+
+#[tokio::test]
+async fn a_spill_keeps_that_a_row_has_left_its_key() {
+    let local = filled().await;
+    let (waiter, large) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    move_row(&large, 0, 1);
+    large.delete(key(2)).unwrap();
+    let savepoint = large.savepoint();
+    move_row(&large, 4, 5);
+    large.make_room().await.unwrap();
+    large.roll_back_to(&savepoint).await.unwrap();
+    large.insert(key(2), "another").unwrap();
+    commit(large).await;
+    for (number, fate) in [(0, RowFate::Untraceable), (2, RowFate::Deleted), (4, RowFate::Same)] {
+        assert_eq!(lock(&waiter, number).await.fate, fate);
+    }
+}
+
+#[tokio::test]
+async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates() {
+    let local = filled().await;
+    for spills in [false, true] {
+        let (txn, other) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+        other.put(key(1), "other").unwrap();
+        commit(other).await;
+        txn.delete_covered(key(1)).unwrap();
+        if spills {
+            txn.make_room().await.unwrap();
+        }
+        commit(txn).await;
+    }
+    let txn = local.client.begin().await.unwrap();
+    txn.delete(key(22)).unwrap();
+    let keys = [22, 2, 1].map(key);
+    keys.iter().for_each(|key| txn.insert(key.clone(), "new").unwrap());
+    let rows = txn.lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..LOCK }).await.unwrap();
+    assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.value)), [None, Some(key(2)), None]);
+}

@@ -1,0 +1,37 @@
+//! How a row has left its key, as locks and versions store it. PURE.
+//!
+//! ```text
+//!   moved u8 ‖ generation u64 BE ‖ length u32 BE ‖ new key
+//! ```
+//!
+//! It does the work of PostgreSQL's `t_ctid`: a transaction that has waited for a row's lock finds the row under its new key, and
+//! does not take another row under the old key for it.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use proto::wire::RowEnd;
+
+/// Added to the kind of a record that has one.
+pub(super) const FLAG: u8 = 0x20;
+
+pub(super) fn encoded_len(end: &RowEnd) -> usize {
+    1 + 8 + 4 + end.new_key.len()
+}
+
+pub(super) fn encode(end: &RowEnd, out: &mut BytesMut) {
+    out.put_u8(u8::from(end.moved));
+    out.put_u64(end.generation);
+    out.put_u32(end.new_key.len() as u32);
+    out.put_slice(&end.new_key);
+}
+
+/// Takes its bytes off the front of a record.
+pub(super) fn split_off<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let key_len = record.get(1 + 8..)?.try_get_u32().ok()? as usize;
+    record.split_off(..1 + 8 + 4 + key_len)
+}
+
+/// Reads what [`split_off`] has taken; `None` for no bytes.
+pub(super) fn decode(mut bytes: &[u8]) -> Option<Box<RowEnd>> {
+    let (moved, generation) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u64().ok()?);
+    Some(Box::new(RowEnd { moved, generation, new_key: Bytes::copy_from_slice(bytes.get(4..)?) }))
+}

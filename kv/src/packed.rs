@@ -1,0 +1,100 @@
+//! The rows of a page in one buffer, so that a row costs neither an allocation nor a reference count. PURE.
+//!
+//! ```text
+//!   (key length u32 LE ‖ value length u32 LE ‖ key ‖ value)*
+//! ```
+
+use bytes::Bytes;
+
+/// Bytes of a row beside its key and its value.
+const HEADER_LEN: usize = 8;
+
+/// Appends a row.
+#[inline]
+pub(crate) fn push(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    out.reserve(HEADER_LEN + key.len() + value.len());
+    out.extend_from_slice(&(key.len() as u64 | (value.len() as u64) << 32).to_le_bytes());
+    out.extend_from_slice(key);
+    out.extend_from_slice(value);
+}
+
+/// Keys with their values, in the order of a scan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PackedRows {
+    buffer: Bytes,
+    len: usize,
+}
+
+impl PackedRows {
+    /// `None` when the last row is cut off.
+    pub(crate) fn parse(buffer: Bytes) -> Option<Self> {
+        let (mut rows, mut offset) = (PackedRows { buffer, len: 0 }, 0);
+        while rows.read(&mut offset).is_some() {
+            rows.len += 1;
+        }
+        (offset == rows.buffer.len()).then_some(rows)
+    }
+
+    /// Takes `len` rows that [`push`] has written.
+    pub(crate) fn new(buffer: Vec<u8>, len: usize) -> Self {
+        PackedRows { buffer: buffer.into(), len }
+    }
+
+    /// The number of rows.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// It has no row.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The buffer that keys and values are slices of.
+    pub fn buffer(&self) -> &Bytes {
+        &self.buffer
+    }
+
+    /// The key and the value at `offset`, which then moves to the next row. The first row is at 0. `None` at the end.
+    #[inline]
+    pub fn read(&self, offset: &mut usize) -> Option<(&[u8], &[u8])> {
+        let (header, rest) = self.buffer.get(*offset..)?.split_first_chunk()?;
+        let lengths = u64::from_le_bytes(*header);
+        let (key, rest) = rest.split_at_checked(lengths as u32 as usize)?;
+        let value = rest.get(..(lengths >> 32) as usize)?;
+        *offset += HEADER_LEN + key.len() + value.len();
+        Some((key, value))
+    }
+
+    /// Each key with its value.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut offset = 0;
+        std::iter::from_fn(move || self.read(&mut offset))
+    }
+
+    /// The same as slices that share the buffer.
+    pub fn into_pairs(self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let mut offset = 0;
+        std::iter::from_fn(move || {
+            self.read(&mut offset).map(|(key, value)| (self.buffer.slice_ref(key), self.buffer.slice_ref(value)))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn rows_come_back_and_a_cut_row_is_refused(rows: Vec<(Vec<u8>, Vec<u8>)>) {
+            let mut buffer = Vec::new();
+            rows.iter().for_each(|(key, value)| push(&mut buffer, key, value));
+            let packed = PackedRows::parse(buffer.clone().into()).unwrap();
+            prop_assert!(packed.len() == rows.len() && packed.iter().eq(rows.iter().map(|(key, value)| (&key[..], &value[..]))));
+            prop_assert!(buffer.pop().is_none() || PackedRows::parse(buffer.into()).is_none());
+        }
+    }
+}

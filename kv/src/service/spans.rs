@@ -1,0 +1,248 @@
+//! Plain pages of spans: from the row cache as far as it reaches, then from the row store.
+//!
+//! An engine snapshot is taken only when the cache cannot answer. The read was announced before, so whatever is visible at its
+//! timestamp already has a version or a lock, and each key may be read at another instant.
+
+use bytes::Bytes;
+use proto::{
+    KeyRange,
+    wire::{
+        KeyError, KeyValue, RegionError, ScanRequest, ScanSpansRequest, ScanSpansResponse, SpanExtent, key_error::Kind,
+        kv_response::Body,
+    },
+};
+use raftstore::RegionSnapshot;
+
+use super::{
+    Call,
+    read::{page_reply, reply, scan_refused, seen, spec},
+};
+use crate::{
+    PackedRows, Reply, SHORT_SCAN_ROWS, codec,
+    mvcc::{
+        Fault, Seen,
+        scan::{PageEnd, ScanSpec, scan_page},
+    },
+    packed,
+    row_cache::{LARGEST_VALUE_BYTES, ScanStop},
+};
+
+/// Spans that one request is answered for, whatever the caller says.
+const MAX_SPANS: usize = 4096;
+/// The first size of an answer's buffer: that of a few dozen index entries.
+const FIRST_BYTES: usize = 2048;
+/// Spans of one request whose misses fill the row cache.
+const FILLING_SPANS: usize = 4;
+
+/// The pages of one request while they are read.
+struct Pages {
+    spec: ScanSpec,
+    seen: Seen,
+    keys_only: bool,
+    uses_cache: bool,
+    buffer: Vec<u8>,
+    /// Bytes of keys and values, also of values that are left out.
+    bytes: u64,
+    /// Of the current span.
+    rows: u64,
+    has_large_value: bool,
+    missed_spans: usize,
+}
+
+impl Pages {
+    fn new(spec: ScanSpec, seen: Seen, keys_only: bool) -> Self {
+        let buffer = Vec::with_capacity(FIRST_BYTES);
+        Pages {
+            spec,
+            seen,
+            keys_only,
+            uses_cache: true,
+            buffer,
+            bytes: 0,
+            rows: 0,
+            has_large_value: false,
+            missed_spans: 0,
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows >= self.spec.limit || self.bytes >= self.spec.max_bytes
+    }
+
+    #[inline]
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        packed::push(&mut self.buffer, key, if self.keys_only { &[] } else { value });
+        self.bytes += (key.len() + value.len()) as u64;
+        self.has_large_value |= value.len() > LARGEST_VALUE_BYTES;
+        self.rows += 1;
+    }
+
+    /// The border of `rest` at which the scan stands.
+    fn position<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
+        if self.spec.reverse { &mut rest.end } else { &mut rest.start }
+    }
+}
+
+impl Call<'_> {
+    pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
+        let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
+        let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
+        let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
+        let seen = seen(own, passed);
+        if self.any_replica
+            && let Some(reply) = Box::pin(self.spans_past(&spans, Pages::new(spec, seen.clone(), false))).await?
+        {
+            return Ok(reply);
+        }
+        Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, Pages::new(spec, seen, false)).await?)))
+    }
+
+    /// A page of a scan that has no push-down and asks for all rows.
+    pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
+        let pages = Pages::new(spec(&request), seen(request.own, request.passed), request.keys_only);
+        let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
+        if let Some(error) = error {
+            return Ok(scan_refused(error));
+        }
+        let rows = PackedRows::parse(rows).expect("they were packed here");
+        let mut pairs = Vec::with_capacity(rows.len());
+        pairs.extend(rows.into_pairs().map(|(key, value)| KeyValue { key, value }));
+        let end = pages.pop().filter(|page| page.more).map_or(PageEnd::Done, |page| PageEnd::More(page.resume_key));
+        Ok(page_reply(end, pairs.len() as u64, pairs))
+    }
+
+    /// The answer of a replica that need not lead; `None`: only the leader can answer, and this store may be it.
+    async fn spans_past(&self, spans: &[KeyRange], pages: Pages) -> Result<Option<Reply>, RegionError> {
+        let Some(snapshot) = self.past_snapshot(pages.spec.read_ts) else { return self.for_the_leader() };
+        check_spans(&snapshot.region, spans)?;
+        let response = self.read_spans(spans.to_vec(), Pages { uses_cache: false, ..pages }, Some(snapshot)).await?;
+        match response.error {
+            Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.for_the_leader_to_clear(),
+            _ => Ok(Some(self.of_the_past(reply(Body::ScanSpans(response))))),
+        }
+    }
+
+    async fn spans_as_leader(&self, spans: Vec<KeyRange>, pages: Pages) -> Result<ScanSpansResponse, RegionError> {
+        let announce = self.announce_read(pages.spec.read_ts, |concurrency, ts| {
+            spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
+        });
+        if let Err(error) = announce.await? {
+            return Ok(refused(error));
+        }
+        let (region, snapshot) = match self.inner.store.leased(&self.target) {
+            Some(region) => (region, None),
+            None => Box::pin(self.snapshot()).await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
+        };
+        check_spans(&region, &spans)?;
+        self.read_spans(spans, pages, snapshot).await
+    }
+
+    async fn read_spans(
+        &self,
+        spans: Vec<KeyRange>,
+        mut pages: Pages,
+        mut snapshot: Option<RegionSnapshot>,
+    ) -> Result<ScanSpansResponse, RegionError> {
+        let (mut extents, mut error) = (Vec::with_capacity(spans.len()), None);
+        for mut rest in spans {
+            let start = pages.buffer.len();
+            pages.rows = 0;
+            let end = loop {
+                match self.read_span(&mut rest, &mut pages, snapshot.as_ref()) {
+                    Ok(Some(end)) => break end,
+                    Ok(None) => snapshot = Some(Box::pin(self.snapshot()).await?),
+                    Err(fault) => return Ok(refused(fault.into())),
+                }
+            };
+            let resume = match end {
+                PageEnd::Done => None,
+                PageEnd::More(key) => Some(key),
+                PageEnd::Locked(_) if pages.rows > 0 => Some(pages.position(&mut rest).clone()),
+                PageEnd::Locked(lock) => {
+                    error = Some(KeyError { kind: Some(Kind::Locked(lock)) });
+                    break;
+                }
+            };
+            let bytes = (pages.buffer.len() - start) as u64;
+            extents.push(SpanExtent { bytes, more: resume.is_some(), resume_key: resume.unwrap_or_default() });
+            if pages.bytes >= pages.spec.max_bytes {
+                break;
+            }
+        }
+        Ok(match self.check_age(pages.spec.read_ts).await? {
+            Ok(()) => ScanSpansResponse { rows: pages.buffer.into(), pages: extents, error },
+            Err(error) => refused(error),
+        })
+    }
+
+    /// Reads a page of `rest`, which shrinks by what the cache has answered. `None`: it needs a snapshot to go on.
+    fn read_span(
+        &self,
+        rest: &mut KeyRange,
+        pages: &mut Pages,
+        snapshot: Option<&RegionSnapshot>,
+    ) -> Result<Option<PageEnd>, Fault> {
+        let ScanSpec { read_ts, reverse, .. } = pages.spec;
+        while !rest.is_empty() {
+            if pages.is_full() {
+                return Ok(Some(PageEnd::More(pages.position(rest).clone())));
+            }
+            let stop = match pages.uses_cache {
+                true => self.inner.caches.rows.read().scan(rest, read_ts, reverse, |key, value| {
+                    let has_room = !pages.is_full();
+                    if has_room {
+                        pages.push(key, value);
+                    }
+                    has_room
+                }),
+                false => ScanStop::Gap,
+            };
+            let (key, snapshot) = match (stop, snapshot) {
+                (ScanStop::End, _) => break,
+                (ScanStop::Border, _) => continue,
+                (_, _) if pages.is_full() => continue,
+                (_, None) => return Ok(None),
+                (ScanStop::Gap, Some(snapshot)) => return self.scan_row_store(rest, pages, snapshot).map(Some),
+                (ScanStop::Unknown(key), Some(snapshot)) => (key, snapshot),
+            };
+            match self.reader(snapshot).read(&key, read_ts, &pages.seen)? {
+                Ok(value) => value.iter().for_each(|value| pages.push(&key, value)),
+                Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
+            }
+            *pages.position(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
+        }
+        Ok(Some(PageEnd::Done))
+    }
+
+    /// The rest of a page from the row store. A short page fills the row cache.
+    fn scan_row_store(&self, rest: &KeyRange, pages: &mut Pages, snapshot: &RegionSnapshot) -> Result<PageEnd, Fault> {
+        let (limit, max_bytes) = (pages.spec.limit - pages.rows, pages.spec.max_bytes - pages.bytes);
+        let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.seen.clone());
+        let (end, _) = scan_page(&*snapshot.engine, rest, spec, &seen, |key, value| {
+            pages.push(key, value);
+            Ok(())
+        })?;
+        pages.missed_spans += 1;
+        let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
+        if pages.uses_cache && is_short && pages.missed_spans <= FILLING_SPANS {
+            match &end {
+                PageEnd::Done => self.cache_span(&rest.start, &rest.end),
+                PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end),
+                PageEnd::More(border) => self.cache_span(&rest.start, border),
+                PageEnd::Locked(_) => {}
+            }
+        }
+        Ok(end)
+    }
+}
+
+fn check_spans(region: &proto::Region, spans: &[KeyRange]) -> Result<(), RegionError> {
+    match spans.iter().find(|span| !region.range.covers(span)) {
+        Some(outside) => Err(RegionError::key_not_in_region(&outside.start, region)),
+        None => Ok(()),
+    }
+}
+
+fn refused(error: KeyError) -> ScanSpansResponse {
+    ScanSpansResponse { error: Some(error), ..ScanSpansResponse::default() }
+}

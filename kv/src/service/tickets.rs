@@ -1,0 +1,36 @@
+//! The driver of [`crate::tickets`].
+
+use proto::{
+    Timestamp,
+    wire::{RegionError, TicketsRequest, TicketsResponse, kv_response::Body},
+};
+
+use super::{Call, check_keys, read::reply};
+use crate::{Reply, tickets::Stock};
+
+impl Call<'_> {
+    pub(super) async fn tickets(
+        &self,
+        TicketsRequest { key, tag, take, deposit }: TicketsRequest,
+    ) -> Result<Reply, RegionError> {
+        let snapshot = self.snapshot().await?;
+        check_keys(&snapshot.region, [&key[..]])?;
+        let (region_id, term, reader) = (snapshot.region.id.0, snapshot.term.0, self.reader(&snapshot));
+        let mut response = TicketsResponse { region_id, term, ..TicketsResponse::default() };
+        match reader.lock(&key).and_then(|lock| Ok((lock, reader.newest_value(&key)?))) {
+            Ok((None, (commit_ts, Some(value)))) => {
+                let mut tickets = self.inner.caches.tickets.lock();
+                if let Some(deposit) = deposit
+                    && (Timestamp(deposit.commit_ts), deposit.region_id, deposit.term) == (commit_ts, region_id, term)
+                {
+                    tickets.deposit(&key, Stock { commit_ts, tag, left: deposit.count });
+                }
+                (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
+            }
+            // A lock may be a newer version that is committed already.
+            Ok(_) => {}
+            Err(fault) => response.error = Some(fault.into()),
+        }
+        Ok(reply(Body::Tickets(response)))
+    }
+}

@@ -1,0 +1,71 @@
+//! Tickets: shares of a committed version that its leader hands out from memory, each at most once. PURE.
+//!
+//! A sequence commits some values ahead and deposits them as tickets, so that most draws of all nodes need no commit and still come
+//! in order (PostgreSQL logs its sequences ahead for the same reason). Tickets may be lost, but are never given twice:
+//!
+//! - They count only while their version is the key's newest.
+//! - A deposit names one leader and term, so it reaches one store's memory only. That store ignores its repetitions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proto::Timestamp;
+
+/// Keys with tickets on one store at most. Beyond it all are forgotten.
+const MAX_KEYS: usize = 10_000;
+
+/// The tickets of one version.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stock {
+    pub(crate) commit_ts: Timestamp,
+    pub(crate) tag: u64,
+    pub(crate) left: u64,
+}
+
+/// The tickets of one store.
+#[derive(Debug, Default)]
+pub(crate) struct TicketTable {
+    stocks: BTreeMap<Bytes, Stock>,
+    /// A deposit up to this version may be the repetition of a forgotten one.
+    forgotten: Timestamp,
+}
+
+impl TicketTable {
+    pub(crate) fn deposit(&mut self, key: &[u8], stock: Stock) {
+        if self.stocks.len() >= MAX_KEYS {
+            let versions = std::mem::take(&mut self.stocks).into_values().map(|stock| stock.commit_ts);
+            self.forgotten = versions.fold(self.forgotten, Timestamp::max);
+        }
+        if stock.commit_ts > self.stocks.get(key).map_or(self.forgotten, |known| known.commit_ts) {
+            self.stocks.insert(Bytes::copy_from_slice(key), stock);
+        }
+    }
+
+    /// Takes up to `count` tickets of a version. Returns how many were left before.
+    pub(crate) fn take(&mut self, key: &[u8], commit_ts: Timestamp, tag: u64, count: u64) -> u64 {
+        let Some(stock) = self.stocks.get_mut(key).filter(|stock| (stock.commit_ts, stock.tag) == (commit_ts, tag))
+        else {
+            return 0;
+        };
+        let left = stock.left;
+        stock.left = left.saturating_sub(count);
+        left
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_ticket_is_given_twice_or_for_another_version() {
+        let (mut table, stock) = (TicketTable::default(), Stock { commit_ts: Timestamp(5), tag: 1, left: 3 });
+        table.deposit(b"k", stock);
+        assert_eq!([(6, 1), (5, 2), (5, 1)].map(|(ts, tag)| table.take(b"k", Timestamp(ts), tag, 2)), [0, 0, 3]);
+        table.deposit(b"k", stock);
+        assert_eq!(table.take(b"k", Timestamp(5), 1, 2), 1);
+        (0..MAX_KEYS).for_each(|key| table.deposit(&key.to_be_bytes(), stock));
+        table.deposit(b"k", stock);
+        assert_eq!(table.take(b"k", Timestamp(5), 1, 2), 0);
+    }
+}

@@ -1,0 +1,98 @@
+//! A client's socket, which the session's own thread reads without the runtime.
+//!
+//! A message for a session on its thread would first wake a worker of the runtime, and that worker the thread. So the thread takes
+//! the socket out of the runtime and blocks on it, for as long as the client answers promptly.
+
+use std::{
+    io::{self, ErrorKind, Read},
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use rustix::{
+    io::Errno,
+    net::{SendFlags, send},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+
+/// The longest blocking read. A notification or a termination reaches an idle session so much later at most.
+const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
+/// Bytes of one blocking read at most. They are zeroed before each read.
+const MAX_READ_BYTES: usize = 64 << 10;
+
+/// The socket is in one of the two fields, or in none after a failed change between them.
+pub struct Socket {
+    registered: Option<TcpStream>,
+    blocking: Option<std::net::TcpStream>,
+    /// Nothing has come since a blocking read timed out.
+    is_silent: bool,
+}
+
+impl Socket {
+    /// Around an accepted connection.
+    pub fn new(stream: TcpStream) -> Self {
+        Socket { registered: Some(stream), blocking: None, is_silent: false }
+    }
+
+    fn register(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        if let Some(stream) = self.blocking.take() {
+            stream.set_nonblocking(true)?;
+            self.registered = Some(TcpStream::from_std(stream)?);
+        }
+        self.registered.as_mut().map(Pin::new).ok_or_else(|| ErrorKind::NotConnected.into())
+    }
+
+    fn read_blocking(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
+        if let Some(stream) = self.registered.take() {
+            let stream = self.blocking.insert(stream.into_std()?);
+            stream.set_read_timeout(Some(BLOCKING_TIMEOUT))?;
+            stream.set_nonblocking(false)?;
+        }
+        let stream = self.blocking.as_mut().ok_or(ErrorKind::NotConnected)?;
+        session::thread::end_slice();
+        let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(MAX_READ_BYTES)))?;
+        buffer.advance(length);
+        Ok(())
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.is_silent && session::thread::is_dedicated() {
+            match self.read_blocking(buffer) {
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                    self.is_silent = true
+                }
+                result => return Poll::Ready(result),
+            }
+        }
+        let polled = self.register()?.poll_read(context, buffer);
+        self.is_silent &= polled.is_pending();
+        polled
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.blocking.as_ref().map(|stream| send(stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)) {
+            None | Some(Err(Errno::AGAIN | Errno::INTR)) => self.register()?.poll_write(context, bytes),
+            Some(sent) => Poll::Ready(sent.map_err(Into::into)),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.register()?.poll_shutdown(context)
+    }
+}

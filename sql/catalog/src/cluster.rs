@@ -1,0 +1,171 @@
+//! The views about the cluster and its sessions: names and columns. The crate `session` fetches their rows when a statement runs.
+
+use crate::types::PgType::{self, Bool, Int4, Int8, Text, TimestampTz};
+
+/// A column's name and type.
+pub type ColumnSpec = (&'static str, PgType);
+
+/// The schema.
+pub const FLAREDB: &str = "flaredb";
+
+/// One of its tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum View {
+    /// A row a region.
+    Regions,
+    /// A row a replica.
+    RegionPeers,
+    /// A row a store.
+    Stores,
+    /// What PD is doing.
+    Operators,
+    /// Row locks.
+    Locks,
+    /// Open transactions.
+    Transactions,
+    /// Statistics of statements.
+    Statements,
+    /// `pg_locks`
+    PgLocks,
+    /// `pg_stat_activity`
+    PgStatActivity,
+    /// `pg_stat_progress_copy`
+    CopyProgress,
+    /// `pg_stat_progress_create_index`
+    IndexProgress,
+    /// `pg_stat_progress_cluster`: tables that are written anew.
+    RewriteProgress,
+}
+
+impl View {
+    /// The one of this name: one of `flaredb`, or of PostgreSQL's about sessions of all nodes.
+    pub fn named(schema: &str, name: &str) -> Option<View> {
+        Some(match (schema, name) {
+            (FLAREDB, "regions") => View::Regions,
+            (FLAREDB, "region_peers") => View::RegionPeers,
+            (FLAREDB, "stores") => View::Stores,
+            (FLAREDB, "operators") => View::Operators,
+            (FLAREDB, "locks") => View::Locks,
+            (FLAREDB, "transactions") => View::Transactions,
+            (FLAREDB, "statements") => View::Statements,
+            ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
+            ("pg_catalog", "pg_locks") => View::PgLocks,
+            ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
+            ("pg_catalog", "pg_stat_progress_copy") => View::CopyProgress,
+            ("pg_catalog", "pg_stat_progress_create_index") => View::IndexProgress,
+            _ => return None,
+        })
+    }
+
+    /// Columns of one of `flaredb`.
+    pub fn columns(self) -> &'static [ColumnSpec] {
+        match self {
+            View::Regions => &[
+                ("region_id", Int8),
+                ("start_key", Text),
+                ("end_key", Text),
+                ("table_schema", Text),
+                ("table_name", Text),
+                ("table_names", Text),
+                ("index_name", Text),
+                ("start_pretty", Text),
+                ("end_pretty", Text),
+                ("conf_version", Int8),
+                ("version", Int8),
+                ("leader_store", Int8),
+                ("term", Int8),
+                ("applied_index", Int8),
+                ("committed_index", Int8),
+                ("approximate_bytes", Int8),
+                ("approximate_rows", Int8),
+                ("reads_per_s", Int8),
+                ("writes_per_s", Int8),
+                ("operator_id", Int8),
+            ],
+            View::RegionPeers => &[
+                ("region_id", Int8),
+                ("peer_id", Int8),
+                ("store_id", Int8),
+                ("role", Text),
+                ("is_leader", Bool),
+                ("is_active", Bool),
+                ("entries_behind", Int8),
+                ("needs_snapshot", Bool),
+            ],
+            View::Stores => &[
+                ("store_id", Int8),
+                ("address", Text),
+                ("sql_address", Text),
+                ("http_address", Text),
+                ("state", Text),
+                ("labels", Text),
+                ("replicas", Int8),
+                ("leaders", Int8),
+                ("capacity_bytes", Int8),
+                ("available_bytes", Int8),
+                ("silent_ms", Int8),
+                ("reads_per_s", Int8),
+                ("writes_per_s", Int8),
+            ],
+            View::Operators => &[
+                ("operator_id", Int8),
+                ("region_id", Int8),
+                ("rule", Text),
+                ("state", Text),
+                ("reason", Text),
+                ("steps", Text),
+                ("steps_done", Int8),
+                ("outcome", Text),
+                ("age_ms", Int8),
+                ("ran_ms", Int8),
+            ],
+            View::Locks => LOCKS,
+            View::Transactions => TRANSACTIONS,
+            View::Statements => STATEMENTS,
+            _ => &[],
+        }
+    }
+}
+
+/// Of `flaredb.locks`.
+const LOCKS: &[ColumnSpec] = &[
+    ("transaction", Text),
+    ("pid", Int4),
+    ("store_id", Int8),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("row", Text),
+    ("mode", Text),
+    ("granted", Bool),
+    ("waits_for", Text),
+    ("statement", Text),
+];
+
+/// Of `flaredb.transactions`.
+const TRANSACTIONS: &[ColumnSpec] = &[
+    ("transaction", Text),
+    ("store_id", Int8),
+    ("pid", Int4),
+    ("user_name", Text),
+    ("application_name", Text),
+    ("isolation", Text),
+    ("state", Text),
+    ("started", TimestampTz),
+    ("locks_held", Int8),
+    ("locks_wanted", Int8),
+    ("statement", Text),
+];
+
+const STATEMENTS: &[ColumnSpec] = &[
+    ("role_oid", PgType::Oid),
+    ("database_oid", PgType::Oid),
+    ("query_id", Int8),
+    ("query", Text),
+    ("calls", Int8),
+    ("rows", Int8),
+    ("total_ms", PgType::Float8),
+    ("min_ms", PgType::Float8),
+    ("max_ms", PgType::Float8),
+    ("mean_ms", PgType::Float8),
+    ("stddev_ms", PgType::Float8),
+];

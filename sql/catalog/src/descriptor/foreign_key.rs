@@ -1,0 +1,184 @@
+//! FOREIGN KEY constraints in descriptors. PURE.
+//!
+//! ```text
+//!   child (table with the constraint)        parent (table it references)
+//!     foreign_keys: [ … ] ───── parent id ─►   referrers: [ child id, … ]
+//! ```
+//!
+//! Both descriptors change when a constraint comes or goes, so that statements on either are planned anew.
+
+pub use pg::ddl::{Deferral, ReferentialAction as Action};
+use prost::Message;
+
+use crate::{
+    descriptor::TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+};
+
+/// A FOREIGN KEY constraint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignKeyDescriptor {
+    /// Its oid in `pg_constraint`.
+    pub id: u32,
+    /// Name.
+    pub name: String,
+    /// Positions of its columns in its own table.
+    pub columns: Vec<usize>,
+    /// The table it references; its own for a reference to itself.
+    pub parent: u32,
+    /// Positions in the parent of the columns they reference, in the order of `columns`.
+    pub referenced: Vec<usize>,
+    /// The parent's index that makes those unique: [`crate::descriptor::PRIMARY_INDEX`] or a secondary one.
+    pub index: u32,
+    /// MATCH FULL: all columns are NULL or none.
+    pub match_full: bool,
+    /// When a referenced key changes.
+    pub on_update: Action,
+    /// When a referenced row goes.
+    pub on_delete: Action,
+    /// The list of ON DELETE SET NULL or SET DEFAULT, as places in `columns`. Empty: all of them.
+    pub set_on_delete: Vec<usize>,
+    /// When it is checked.
+    pub deferral: Deferral,
+    /// The rows that were there when it came keep it, too.
+    pub validated: bool,
+}
+
+impl ForeignKeyDescriptor {
+    /// The positions of the columns that an action sets, after the parent was deleted or updated.
+    pub fn set_by(&self, deleted: bool) -> Vec<usize> {
+        match deleted && !self.set_on_delete.is_empty() {
+            true => self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect(),
+            false => self.columns.clone(),
+        }
+    }
+
+    /// SET CONSTRAINTS may say when it is checked.
+    pub fn is_deferrable(&self) -> bool {
+        self.deferral != Deferral::Never
+    }
+
+    /// The constraint says of the table `own` what `other` says of the table `others`.
+    pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
+        let rules = |key: &Self| {
+            (
+                key.parent,
+                key.referenced.clone(),
+                key.match_full,
+                key.on_update,
+                key.on_delete,
+                key.set_on_delete.clone(),
+                key.deferral,
+            )
+        };
+        rules(self) == rules(other) && names(own, &self.columns) == names(others, &other.columns)
+    }
+
+    /// What `pg_get_constraintdef` says of a constraint of `child` on `parent`, which is `qualified` by its schema or not.
+    pub fn definition(&self, child: &TableDescriptor, parent: &TableDescriptor, qualified: bool) -> String {
+        let schema = if qualified { format!("{}.", quoted(&parent.schema)) } else { String::new() };
+        let mut text = format!(
+            "FOREIGN KEY ({}) REFERENCES {schema}{}({})",
+            names(child, &self.columns),
+            quoted(&parent.name),
+            names(parent, &self.referenced)
+        );
+        if self.match_full {
+            text.push_str(" MATCH FULL");
+        }
+        for (event, action) in [("UPDATE", self.on_update), ("DELETE", self.on_delete)] {
+            if action != Action::NoAction {
+                text.push_str(&format!(" ON {event} {}", action.words()));
+            }
+        }
+        if !self.set_on_delete.is_empty() {
+            text.push_str(&format!(" ({})", names(child, &self.set_by(true))));
+        }
+        text.push_str(self.deferral.words());
+        if !self.validated {
+            text.push_str(" NOT VALID");
+        }
+        text
+    }
+}
+
+/// Columns' names, separated by commas.
+pub fn names(table: &TableDescriptor, columns: &[usize]) -> String {
+    columns.iter().map(|at| quoted(&table.columns[*at].name)).collect::<Vec<_>>().join(", ")
+}
+
+/// The bytes of a [`ForeignKeyDescriptor`], within those of its table.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ForeignKeyRecord {
+    #[prost(uint32, tag = "1")]
+    id: u32,
+    #[prost(string, tag = "2")]
+    name: String,
+    #[prost(uint32, repeated, tag = "3")]
+    columns: Vec<u32>,
+    #[prost(uint32, tag = "4")]
+    parent: u32,
+    #[prost(uint32, repeated, tag = "5")]
+    referenced: Vec<u32>,
+    #[prost(uint32, tag = "6")]
+    index: u32,
+    #[prost(bool, tag = "7")]
+    match_full: bool,
+    #[prost(uint32, tag = "8")]
+    on_update: u32,
+    #[prost(uint32, tag = "9")]
+    on_delete: u32,
+    #[prost(uint32, tag = "10")]
+    deferral: u32,
+    #[prost(bool, tag = "11")]
+    validated: bool,
+    #[prost(uint32, repeated, tag = "12")]
+    set_on_delete: Vec<u32>,
+}
+
+impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
+    fn from(key: &ForeignKeyDescriptor) -> Self {
+        let numbers = |positions: &[usize]| positions.iter().map(|at| *at as u32).collect();
+        ForeignKeyRecord {
+            id: key.id,
+            name: key.name.clone(),
+            columns: numbers(&key.columns),
+            parent: key.parent,
+            referenced: numbers(&key.referenced),
+            index: key.index,
+            match_full: key.match_full,
+            on_update: key.on_update as u32,
+            on_delete: key.on_delete as u32,
+            deferral: key.deferral.number(),
+            validated: key.validated,
+            set_on_delete: numbers(&key.set_on_delete),
+        }
+    }
+}
+
+impl ForeignKeyRecord {
+    /// Of a table with so many columns; XX001 for what was written by no build.
+    pub(crate) fn decoded(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
+        let corrupt = || SqlError::new(SqlState::DATA_CORRUPTED, "a foreign key's descriptor does not decode");
+        let unknown = self.columns.iter().any(|at| *at as usize >= columns);
+        if self.columns.is_empty() || self.columns.len() != self.referenced.len() || unknown {
+            return Err(corrupt());
+        }
+        let action = |number: u32| Action::ALL.get(number as usize).copied().ok_or_else(corrupt);
+        Ok(ForeignKeyDescriptor {
+            id: self.id,
+            name: self.name,
+            columns: self.columns.into_iter().map(|at| at as usize).collect(),
+            parent: self.parent,
+            referenced: self.referenced.into_iter().map(|at| at as usize).collect(),
+            index: self.index,
+            match_full: self.match_full,
+            on_update: action(self.on_update)?,
+            on_delete: action(self.on_delete)?,
+            deferral: Deferral::numbered(self.deferral).ok_or_else(corrupt)?,
+            validated: self.validated,
+            set_on_delete: self.set_on_delete.into_iter().map(|place| place as usize).collect(),
+        })
+    }
+}

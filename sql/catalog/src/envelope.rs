@@ -1,0 +1,29 @@
+//! The frame of every record of the catalog: a version byte, then a Protobuf message. PURE.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
+
+use crate::error::{SqlError, SqlResult, SqlState};
+
+pub(crate) const VERSION: u8 = 1;
+
+/// A record's bytes, behind the format's version.
+pub fn versioned(record: &impl Message) -> Bytes {
+    let mut out = BytesMut::with_capacity(1 + record.encoded_len());
+    out.put_u8(VERSION);
+    record.encode(&mut out).expect("a BytesMut grows");
+    out.freeze()
+}
+
+pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
+}
+
+/// The reverse; XX001 for bytes of another version, and for damaged ones.
+pub fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
+    let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
+    if *version != VERSION {
+        return Err(corrupt(format!("its format is {version}, this build knows {VERSION}")));
+    }
+    R::decode(body).map_err(|e| corrupt(e.to_string()))
+}

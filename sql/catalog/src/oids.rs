@@ -1,0 +1,289 @@
+//! Oids of objects that have no descriptor: schemas, databases, owners, access methods. They are PostgreSQL's own.
+
+use std::collections::BTreeSet;
+
+use pg::ObjectKind;
+
+use crate::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::{IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
+    error::{SqlError, SqlResult, SqlState},
+    name::PUBLIC_SCHEMA,
+    types::PgType,
+};
+
+/// pg_catalog
+pub const PG_CATALOG_NAMESPACE: u32 = 11;
+/// public
+pub const PUBLIC_NAMESPACE: u32 = 2200;
+/// information_schema
+pub const INFORMATION_NAMESPACE: u32 = pg::oids::INFORMATION_SCHEMA;
+/// pg_toast
+pub const TOAST_NAMESPACE: u32 = 99;
+/// The bootstrap superuser.
+pub const OWNER: u32 = 10;
+/// The access method of tables.
+pub const HEAP: u32 = 2;
+/// The access method of indexes.
+pub const BTREE: u32 = 403;
+/// The default collation.
+pub const DEFAULT_COLLATION: u32 = 100;
+/// The "C" collation.
+pub const C_COLLATION: u32 = 950;
+/// The "POSIX" collation.
+pub const POSIX_COLLATION: u32 = 951;
+/// The database `postgres`.
+pub const DATABASE: u32 = 5;
+/// pg_default, the tablespace of everything.
+pub const TABLESPACE: u32 = 1663;
+/// pg_global, where PostgreSQL has what all databases share.
+pub const GLOBAL_TABLESPACE: u32 = 1664;
+/// `pg_database.oid`: those that every cluster has PostgreSQL's.
+pub fn database(id: u32) -> u32 {
+    match id {
+        0 => DATABASE,
+        1 => 1,
+        2 => 4,
+        id => view(id),
+    }
+}
+
+/// The oid of the table, index, sequence or constraint with this id.
+pub fn of(id: u32) -> u32 {
+    pg::oids::oid_of(id)
+}
+
+/// The oid of a view.
+pub fn view(id: u32) -> u32 {
+    pg::oids::oid_of_relation(id)
+}
+
+/// The index of a table's primary key.
+pub fn primary_index(table: &TableDescriptor) -> u32 {
+    pg::oids::oid_beside(table.id, 0)
+}
+
+/// A table's primary key constraint.
+pub fn primary_constraint(table: &TableDescriptor) -> u32 {
+    pg::oids::oid_beside(table.id, 1)
+}
+
+/// A UNIQUE constraint's.
+pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
+    pg::oids::oid_of(index.id) + 1
+}
+
+/// The oids and names of a table's indexes.
+pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
+    (table.primary_key.iter().map(|name| (primary_index(table), name)))
+        .chain(table.indexes.iter().map(|index| (of(index.id), &index.name)))
+        .chain(table.special_indexes.iter().map(|index| (of(index.id), &index.name)))
+}
+
+/// The oids and names of a table's constraints.
+pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
+    (table.primary_key.iter().map(|name| (primary_constraint(table), name)))
+        .chain(
+            table.indexes.iter().filter(|index| index.constraint).map(|index| (unique_constraint(index), &index.name)),
+        )
+        .chain(table.checks.iter().map(|check| (of(check.id), &check.name)))
+        .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
+}
+
+/// The rule by which a view is its query.
+pub fn rule(view: u32) -> u32 {
+    pg::oids::oid_beside(view, 2)
+}
+
+/// The oids of defaults begin behind all others. Each table has [`COLUMN_ROOM`] of them.
+const FIRST_DEFAULT: u32 = 3_300_000_000;
+/// A table has at most 1,600 columns.
+const COLUMN_ROOM: u32 = 2048;
+/// Tables whose ids differ by a multiple of this number share the oids of their defaults.
+const DEFAULT_TABLES: u32 = 400_000;
+
+/// The default of a view's column. Tables and views have their ids from one counter.
+pub fn default_of_view(view: u32, number: i16) -> u32 {
+    FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
+}
+
+/// A column's default.
+pub fn default(table: &TableDescriptor, column_id: u32) -> u32 {
+    FIRST_DEFAULT + table.id % DEFAULT_TABLES * COLUMN_ROOM + column_id
+}
+
+/// The reverse: the table, and the id of the column.
+pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table, u32)> {
+    let place = oid.checked_sub(FIRST_DEFAULT)?;
+    let mut ids = (place / COLUMN_ROOM..=snapshot.highest_id()).step_by(DEFAULT_TABLES as usize);
+    Some((ids.find_map(|id| snapshot.by_id(id))?, place % COLUMN_ROOM))
+}
+
+/// The unique index that a foreign key uses.
+pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
+    if key.index == PRIMARY_INDEX { primary_index(parent) } else { of(key.index) }
+}
+
+/// The collation that columns of a type have.
+pub fn collation_of(pg_type: PgType) -> u32 {
+    match pg_type {
+        PgType::Text | PgType::Varchar | PgType::Bpchar => DEFAULT_COLLATION,
+        PgType::Name => C_COLLATION,
+        _ => 0,
+    }
+}
+
+/// `pg_am.oid` of an index method. The methods of extensions have no row there, and count as btree.
+pub fn access_method(name: &str) -> u32 {
+    let known = [(405, "hash"), (783, "gist"), (2742, "gin"), (3580, "brin"), (4000, "spgist")];
+    known.into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known)).map_or(BTREE, |(oid, _)| oid)
+}
+
+/// The oid of a schema by name.
+pub fn namespace(name: &str) -> SqlResult<u32> {
+    match name {
+        "pg_catalog" => Ok(PG_CATALOG_NAMESPACE),
+        PUBLIC_SCHEMA => Ok(PUBLIC_NAMESPACE),
+        "information_schema" => Ok(INFORMATION_NAMESPACE),
+        _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))),
+    }
+}
+
+/// The oid of a schema that something is in: PostgreSQL's own, a user's, or that of temporary tables.
+pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
+    let made = || snapshot.schema(name).map(|schema| view(schema.id));
+    namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
+}
+
+/// The oid of a session's schema for temporary relations.
+pub fn temporary(schema: &str) -> u32 {
+    /// Between those of system relations and those of defaults.
+    const FIRST: u32 = 3_200_000_000;
+    const ROOM: u32 = 100_000_000;
+    // The session's process id stands at the end.
+    let pid = schema.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
+    FIRST + pid.unwrap_or(0) % ROOM
+}
+
+/// Schemas of temporary relations: those that have some, and the session's own.
+pub fn temporary_schemas(snapshot: &CatalogSnapshot) -> BTreeSet<&str> {
+    let tables = snapshot.tables().map(|table| table.schema.as_str());
+    let sequences = snapshot.sequences().map(|sequence| sequence.schema.as_str());
+    let objects = snapshot.objects().map(|object| object.schema.as_str());
+    let all = tables.chain(sequences).chain(objects).chain([&*snapshot.searched().temporary]);
+    all.filter(|schema| schema.starts_with(TEMPORARY)).collect()
+}
+
+/// The schema of an oid.
+pub fn namespace_name(oid: u32) -> Option<&'static str> {
+    match oid {
+        PG_CATALOG_NAMESPACE => Some("pg_catalog"),
+        PUBLIC_NAMESPACE => Some(PUBLIC_SCHEMA),
+        INFORMATION_NAMESPACE => Some("information_schema"),
+        _ => None,
+    }
+}
+
+/// The oid of a relation as `'schema.name'::regclass` writes it; 42P01 when there is none.
+pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
+    let parts = split_name(text);
+    let (schema, name) = match parts.as_slice() {
+        [name] => (None, name.as_str()),
+        [schema, name] | [_, schema, name] => (Some(schema.as_str()), name.as_str()),
+        _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+    };
+    if schema.is_none_or(|schema| schema == "pg_catalog")
+        && let Some(relation) = pg::relations::named("pg_catalog", name)
+    {
+        return Ok(relation.oid);
+    }
+    if let Ok(table) = snapshot.resolve(schema, name) {
+        return Ok(of(table.id));
+    }
+    if let Ok(sequence) = snapshot.resolve_sequence(schema, name) {
+        return Ok(of(sequence.id));
+    }
+    let view = |schema: &str| snapshot.named(ObjectKind::View, schema, name).map(|found| self::view(found.id));
+    let found = match schema {
+        Some(schema) => view(schema),
+        None => snapshot.searched().schemas().find_map(view),
+    };
+    if let Some(view) = found {
+        return Ok(view);
+    }
+    let index =
+        snapshot.table_of_index(schema, name).and_then(|table| indexes(table).find(|(_, known)| *known == name));
+    index.map(|(oid, _)| oid).ok_or_else(|| SqlError::undefined_table(text))
+}
+
+/// Schema and name in the text of a relation's name.
+pub fn relation_name(text: &str) -> pg::TableName {
+    let mut parts = split_name(text);
+    let name = parts.pop().unwrap_or_default();
+    (parts.pop(), name)
+}
+
+/// Splits `a."B c".d` at its dots; unquoted parts are folded.
+pub fn split_name(text: &str) -> Vec<String> {
+    let mut parts = vec![String::new()];
+    let mut quoted = false;
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        let part = parts.last_mut().expect("never empty");
+        match character {
+            '"' if quoted && characters.peek() == Some(&'"') => {
+                characters.next();
+                part.push('"');
+            }
+            '"' => quoted = !quoted,
+            '.' if !quoted => parts.push(String::new()),
+            other if quoted => part.push(other),
+            other => part.extend(other.to_lowercase()),
+        }
+    }
+    parts
+}
+
+/// The names of a list such as the search path: `a, "B c"`. Blanks around them do not count.
+pub fn split_list(text: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    let (mut begin, mut quoted) = (0, false);
+    for (at, byte) in text.bytes().enumerate() {
+        match byte {
+            b'"' => quoted = !quoted,
+            b',' if !quoted => {
+                names.push(text[begin..at].trim());
+                begin = at + 1;
+            }
+            _ => {}
+        }
+    }
+    names.push(text[begin..].trim());
+    let unquoted = |name: &str| match name.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(inner) => inner.replace("\"\"", "\""),
+        None => name.to_lowercase(),
+    };
+    names.into_iter().map(unquoted).collect()
+}
+
+/// `text` is such a list, or empty: its quotes are closed, and between its commas stand names.
+pub fn is_list(text: &str) -> bool {
+    let closed = text.bytes().filter(|byte| *byte == b'"').count().is_multiple_of(2);
+    text.trim().is_empty() || (closed && text.split(',').all(|name| !name.trim().is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_split_at_dots_outside_of_quotes() {
+        assert_eq!(split_name("Public.\"A.b\"\"c\""), ["public", "A.b\"c"]);
+    }
+
+    #[test]
+    fn lists_of_names_split_at_commas_outside_of_quotes() {
+        assert_eq!(split_list("\"$user\", Public,\"a,\"\"B\""), ["$user", "public", "a,\"B"]);
+        assert!(is_list("") && is_list("\"\"") && !is_list("a,") && !is_list("\""));
+    }
+}

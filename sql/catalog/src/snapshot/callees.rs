@@ -1,0 +1,146 @@
+//! Finds the functions, operators and relations that stored expressions may use. PURE.
+
+use std::{collections::BTreeSet, iter};
+
+use pg::{ObjectKind, aliases, oids};
+
+use crate::{Callable, CatalogSnapshot, Sequence, TableDescriptor, directory::words, object::Object};
+
+impl Callable {
+    /// What bound texts name.
+    pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
+        let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
+        let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
+            Some(view) => Some((oids::oid_of_relation(*id), view.schema.clone(), view.name.clone())),
+            None => catalog.by_id(*id).map(|table| (oids::oid_of(*id), table.schema.clone(), table.name.clone())),
+        };
+        Callable {
+            database: catalog.searched().database,
+            objects: with_callees(named.iter().filter_map(|id| catalog.object(*id)), catalog),
+            sequences: named.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
+            relations: named.iter().filter_map(relation).collect(),
+            named,
+            has_session_expression: false,
+        }
+    }
+
+    /// What the expressions of a table name.
+    pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
+        let mut callable = Callable::of(table.expressions(), catalog);
+        let is_serial = |text: &str| {
+            table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
+        };
+        let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
+        // Bounds are many, and immutable: only a function of a user needs the session there.
+        let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
+        callable.has_session_expression =
+            table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
+        callable.relations.retain(|(oid, ..)| *oid != oids::oid_of(table.id));
+        if callable.named.contains(&table.id) {
+            callable.relations.push((oids::oid_of(table.id), table.schema.clone(), table.name.clone()));
+        }
+        callable
+    }
+
+    /// The same with the sequences that an expression may look up now, as `nextval('s'::text)` does.
+    pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
+        let words = words(text);
+        let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.named.contains(id));
+        let late = late.filter_map(|id| catalog.sequence(id)).filter(|own| words.contains(&own.name));
+        let is_reachable = |own: &&Sequence| {
+            words.contains(&own.schema)
+                || catalog.resolve_sequence(None, &own.name).is_ok_and(|found| found.id == own.id)
+        };
+        let late = Vec::from_iter(late.filter(is_reachable).cloned());
+        self.sequences.extend(late);
+        self
+    }
+}
+
+/// The functions and operators among `objects`, and those that their bodies may call. Each is behind those that it is made of.
+pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
+    let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
+    objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
+    // A string body is read when it runs, so its callees may come later.
+    let mut next = 0;
+    while let Some(caller) = found.ordered.get(next).cloned() {
+        caller.statements.iter().for_each(|text| found.text(text));
+        next += 1;
+    }
+    found.ordered
+}
+
+struct Finding<'a> {
+    catalog: &'a CatalogSnapshot,
+    seen: Vec<u32>,
+    ordered: Vec<Object>,
+}
+
+impl Finding<'_> {
+    fn text(&mut self, text: &str) {
+        let (catalog, words) = (self.catalog, words(text));
+        let candidates = catalog.candidates_in(&words).into_iter().filter_map(|id| catalog.object(id));
+        candidates.filter(|object| may_call(text, &words, object)).for_each(|object| self.object(object));
+    }
+
+    fn object(&mut self, object: &Object) {
+        if self.seen.contains(&object.id) {
+            return;
+        }
+        self.seen.push(object.id);
+        let catalog = self.catalog;
+        let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
+        needed.filter(|needed| is_called(needed)).for_each(|needed| self.object(needed));
+        self.ordered.push(object.clone());
+    }
+}
+
+/// The object is a function or an operator.
+pub(crate) fn is_called(object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+}
+
+/// A text with these [`words`] has the name of this function or operator.
+pub(crate) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
+    let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
+    is_called(object) && iter::once(&object.name).chain(&object.others).any(is_named)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::ObjectDescriptor;
+
+    #[test]
+    fn expressions_name_functions_by_id_and_bodies_by_name() {
+        let function = |id: u32, name: &str, body: &str| {
+            let object = ObjectDescriptor {
+                id,
+                kind: ObjectKind::Function,
+                schema: "public".into(),
+                name: name.into(),
+                version: 1,
+                statements: vec![format!("CREATE FUNCTION {name}() … {body}")],
+                path: vec!["public".into()],
+                tables: Vec::new(),
+                objects: Vec::new(),
+                others: Vec::new(),
+                rule_of: None,
+                extension: None,
+                is_bound: true,
+            };
+            Arc::new(object)
+        };
+        let mut catalog = CatalogSnapshot::default();
+        for object in [function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")] {
+            catalog.put_object(object);
+        }
+        let called =
+            |text: &str| Callable::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>();
+        assert_eq!(called("a > pg_object_1.f(b)"), [1, 2]);
+        assert_eq!(called("pg_object_3.fg(1)"), [3]);
+        assert!(called("f(g, 'x')").is_empty());
+    }
+}

@@ -1,0 +1,748 @@
+//! All descriptors as of one catalog version. PURE.
+
+pub(crate) mod callees;
+
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+
+use pg::{ObjectKind, authority::RoleNames};
+use proto::Timestamp;
+
+use crate::{
+    descriptor::{
+        Table, TableDescriptor,
+        callable::Callable,
+        foreign_key::{Action, ForeignKeyDescriptor},
+    },
+    directory::{Directory, Heading},
+    error::{SqlError, SqlResult, SqlState},
+    name::{PUBLIC_SCHEMA, RelationName},
+    object::Object,
+    protection::{Policy, Protection, ProtectionKey, Protections},
+    role::{POSTGRES_OID, Roles},
+    sequence::Sequence,
+    shared_map::SharedMap,
+    snapshot::callees::{is_called, may_call},
+    table_history::TableHistory,
+    table_locks::{Mode, Modes},
+    types::text::MAX_NAME_BYTES,
+};
+
+/// The id of `postgres`.
+pub const FIRST: u32 = 0;
+
+/// A decoded record.
+#[derive(Clone, Debug)]
+pub(crate) enum Record {
+    Table(Table),
+    Sequence(Sequence),
+    Object(Object),
+    /// The id of a table, a sequence or an object.
+    Dropped(u32),
+    Roles(Arc<Roles>),
+    Protection(ProtectionKey, Option<Arc<Protection>>),
+}
+
+impl CatalogSnapshot {
+    pub(crate) fn apply(&mut self, record: Record) {
+        match record {
+            Record::Table(table) => self.put(table),
+            Record::Sequence(sequence) => self.put_sequence(sequence),
+            Record::Object(object) => self.put_object(object),
+            Record::Dropped(id) => drop((self.remove(id), self.remove_sequence(id), self.remove_object(id))),
+            Record::Roles(roles) => self.set_roles(roles),
+            Record::Protection(key, protection) => self.put_protection(key, protection),
+        }
+    }
+}
+
+/// The roles that a session acts as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Actor {
+    /// The oid of `current_user`, whose privileges count.
+    pub user: u32,
+    /// The oid of `session_user`.
+    pub session_user: u32,
+    /// The setting `row_security`. When it is off, a policy that would apply is an error.
+    pub row_security: bool,
+    /// `session_replication_role` is `replica`: rules, ordinary triggers and foreign keys are off.
+    pub replica: bool,
+}
+
+impl Default for Actor {
+    fn default() -> Self {
+        Actor { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true, replica: false }
+    }
+}
+
+/// Where a session looks for names without a schema, and as which user.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Searched {
+    /// The id of the database.
+    pub database: u32,
+    /// Schemas, in this order.
+    pub path: Arc<[String]>,
+    /// The schema of the session's temporary tables; empty where there can be none.
+    pub temporary: Arc<str>,
+    /// How many schemas of the path come before the temporary schema: 0 unless the path names `pg_temp`.
+    pub temporary_at: usize,
+    /// How many schemas of the path come before `pg_catalog`: 0 unless the path names that.
+    pub builtins_at: usize,
+    /// The user.
+    pub actor: Actor,
+    /// The ids of the partitions whose pending detach is newer than the transaction's snapshot.
+    pub snapshot_partitions: Vec<u32>,
+}
+
+impl Default for Searched {
+    fn default() -> Self {
+        Searched {
+            database: FIRST,
+            path: Arc::new([PUBLIC_SCHEMA.to_owned()]),
+            temporary: "".into(),
+            temporary_at: 0,
+            builtins_at: 0,
+            actor: Actor::default(),
+            snapshot_partitions: Vec::new(),
+        }
+    }
+}
+
+impl Searched {
+    /// The schema that a statement means by `pg_temp`, or any other.
+    pub fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
+        if schema == "pg_temp" { &self.temporary } else { schema }
+    }
+    /// The schemas that are looked through, with the temporary schema in its place.
+    pub fn schemas(&self) -> impl Iterator<Item = &str> {
+        let temporary = Some(&*self.temporary).filter(|schema| !schema.is_empty());
+        let (before, behind) = self.path.split_at(self.temporary_at);
+        before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
+    }
+    /// Some of these schemas, with `pg_catalog` in its place unless that is the first.
+    pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
+        let before = &self.path[..self.builtins_at];
+        if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
+            schemas.insert(last + 1, crate::name::PG_CATALOG.to_owned());
+        }
+        schemas
+    }
+}
+
+/// All descriptors as of one catalog version. Statements are planned against one; it never changes. A copy costs O(1).
+#[derive(Clone, Debug, Default)]
+pub struct CatalogSnapshot {
+    /// The catalog's version; plans are cached under it.
+    pub version: u64,
+    /// Seen only by a transaction that has changed it: plans made for it are not shared.
+    pub private: bool,
+    tables: SharedMap<Arc<(String, String)>, Table>,
+    by_id: SharedMap<u32, Table>,
+    sequences: SharedMap<u32, Sequence>,
+    objects: SharedMap<u32, Object>,
+    directory: Directory,
+    /// The highest id that a descriptor has, or had since this gateway read all of them.
+    highest_id: u32,
+    roles: Arc<Roles>,
+    role_names: RoleNames,
+    protections: Arc<Protections>,
+    /// Where names without a schema are looked for, and where temporary tables are.
+    searched: Searched,
+    /// From then on this gateway knows of every change.
+    known_from: Timestamp,
+    /// Tables that were made, or had a partition attached or detached, while this gateway ran, and when it heard of them.
+    made_by: SharedMap<u32, Timestamp>,
+    /// Tables that changed while this gateway ran.
+    histories: SharedMap<u32, TableHistory>,
+}
+
+impl CatalogSnapshot {
+    /// From the descriptors.
+    pub fn new(version: u64, tables: impl IntoIterator<Item = Table>) -> Self {
+        let mut snapshot = CatalogSnapshot { version, ..Default::default() };
+        for table in tables {
+            snapshot.put(table);
+        }
+        snapshot
+    }
+    /// Takes from the catalog of all databases what belongs to no single database.
+    pub(crate) fn share_with(&mut self, all: &CatalogSnapshot) {
+        let CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, .. } = std::mem::take(self);
+        *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, ..all.clone() };
+    }
+
+    /// No table, sequence or object has a higher id.
+    pub fn highest_id(&self) -> u32 {
+        self.highest_id
+    }
+
+    /// A table, a sequence or an object has this id.
+    pub fn has(&self, id: u32) -> bool {
+        self.by_id(id).is_some() || self.sequence(id).is_some() || self.object(id).is_some()
+    }
+
+    /// The ids of all tables, sequences and objects that may have this name. Indexes and foreign keys lead to their tables.
+    pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
+        self.directory.under(Heading::name(name))
+    }
+
+    /// The same for all names in a text with these [words](super::directory::words).
+    pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
+        words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
+    }
+
+    /// The objects of one kind, by id.
+    pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
+        self.directory.under(Heading::kind(kind)).filter_map(|id| self.object(id))
+    }
+
+    /// The objects that are made of a table, a sequence or an object, or are a part of it. By id.
+    pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
+        self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.object(id))
+    }
+
+    /// The ids of the objects with an object's kind, schema and name: the object itself, and its overloads.
+    pub fn namesakes(&self, object: &Object) -> impl Iterator<Item = u32> {
+        let is_same = move |other: &Object| {
+            (other.kind, &other.schema, &other.name, other.rule_of)
+                == (object.kind, &object.schema, &object.name, object.rule_of)
+        };
+        self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
+    }
+
+    fn file(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+        self.highest_id = self.highest_id.max(id);
+        self.directory.add(id, headings);
+    }
+
+    /// What plans say they were made for: a private catalog has the version of the one it grew from, which must not be
+    /// taken for it when the transaction has ended.
+    pub fn plan_version(&self) -> u64 {
+        if self.private { u64::MAX } else { self.version }
+    }
+    /// A table of any schema.
+    pub fn table(&self, schema: &str, name: &str) -> Option<&Table> {
+        self.tables.get(&(schema.to_owned(), name.to_owned()))
+    }
+    /// Where names without a schema are looked for.
+    pub fn searched(&self) -> &Searched {
+        &self.searched
+    }
+    /// The same catalog as another session sees it.
+    pub fn seen_from(&self, searched: Searched) -> Self {
+        CatalogSnapshot { searched, ..self.clone() }
+    }
+    /// Names are looked for there from now on.
+    pub fn search(&mut self, searched: Searched) {
+        self.searched = searched;
+    }
+    /// The schema for a new relation. 3F000 for one that does not exist, 42501 for a system schema.
+    pub fn creation_schema(&self, name: &RelationName, temporary: bool) -> SqlResult<String> {
+        let missing =
+            |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
+        match name.schema.as_deref() {
+            None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
+            Some(_) if temporary => Err(SqlError::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                "cannot create temporary relation in non-temporary schema",
+            )),
+            None => self.searched.path.first().cloned().ok_or_else(|| {
+                SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
+            }),
+            Some("pg_temp") => Ok(self.searched.temporary.to_string()),
+            Some(system @ ("pg_catalog" | "information_schema" | "flaredb")) => {
+                Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {system}")))
+            }
+            Some(schema) if self.has_schema(schema) => Ok(schema.to_owned()),
+            Some(other) => Err(missing(other)),
+        }
+    }
+    /// [`Self::resolve`] for the name in a statement.
+    pub fn relation(&self, name: &RelationName) -> SqlResult<&Table> {
+        self.resolve(name.schema.as_deref(), &name.name)
+    }
+    /// The schema that a relation's name means: the given one, or the first in the search path with such a relation of any kind.
+    fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
+        match schema {
+            Some(schema) => Some(self.searched.meant(schema)),
+            None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
+        }
+    }
+    /// A table by name, looked for in the search path when no schema is said; 42P01 when there is none.
+    pub fn resolve(&self, schema: Option<&str>, name: &str) -> SqlResult<&Table> {
+        let found = self.schema_of_relation(schema, name).and_then(|schema| self.table(schema, name));
+        found.ok_or_else(|| match schema {
+            Some(schema) => SqlError::undefined_table(&format!("{schema}.{name}")),
+            None => SqlError::undefined_table(name),
+        })
+    }
+    /// A table by its id.
+    pub fn by_id(&self, id: u32) -> Option<&Table> {
+        self.by_id.get(&id)
+    }
+    /// The table that an oid belongs to: as the table's own oid, or as that of an index or a constraint.
+    pub fn table_with(&self, oid: u32) -> Option<&Table> {
+        let id = pg::oids::table_of(oid)?;
+        self.by_id(id).or_else(|| self.by_id(self.directory.under(Heading::Member(id)).next()?))
+    }
+
+    /// All tables, by schema and name.
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.tables.values()
+    }
+    /// Adds or replaces a table.
+    pub fn put(&mut self, mut table: Table) {
+        self.remove(table.id);
+        let callable = Callable::of_table(&table, self);
+        if callable != table.family.callable {
+            Arc::make_mut(&mut table).family.callable = callable;
+        }
+        self.by_id.insert(table.id, Arc::clone(&table));
+        self.file(table.id, Heading::of_table(&table));
+        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
+        self.refresh_tables_naming(table.id);
+    }
+    /// Tables learn the new descriptor of something that their expressions name.
+    fn refresh_tables_naming(&mut self, id: u32) {
+        let naming = self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.by_id(id));
+        let stale = naming.filter(|table| table.family.callable != Callable::of_table(table, self));
+        Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
+    }
+    /// Who may log in.
+    pub fn roles(&self) -> &Arc<Roles> {
+        &self.roles
+    }
+    /// Replaces all roles.
+    pub fn set_roles(&mut self, roles: Arc<Roles>) {
+        self.role_names = RoleNames::new(roles.all.iter().map(|role| (role.oid, role.name.as_str())));
+        self.roles = roles;
+    }
+    /// The names of the roles, for the crate `pg`.
+    pub fn names_of_roles(&self) -> &RoleNames {
+        &self.role_names
+    }
+    /// The stored protections of all databases.
+    pub fn protections(&self) -> &Protections {
+        &self.protections
+    }
+    /// Adds, replaces or removes a protection.
+    pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {
+        let all = Arc::make_mut(&mut self.protections);
+        match protection {
+            Some(protection) => all.insert(key, protection),
+            None => all.remove(&key),
+        };
+    }
+    /// The policies of the table with this id.
+    pub fn policies_of(&self, table: u32) -> &[Policy] {
+        self.protections
+            .get(&(self.searched.database, pg::oids::oid_of(table)))
+            .map_or(&[], |protection| &protection.policies)
+    }
+    /// The table of an index. Without a schema the index is looked for in the search path.
+    pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
+        let inside = |schema: &str| {
+            self.candidates(name)
+                .filter_map(|id| self.by_id(id))
+                .find(|table| table.schema == schema && table.has_index(name))
+        };
+        match schema {
+            Some(schema) => inside(self.searched.meant(schema)),
+            None => self.searched.schemas().find_map(inside),
+        }
+    }
+    /// A sequence by its id.
+    pub fn sequence(&self, id: u32) -> Option<&Sequence> {
+        self.sequences.get(&id)
+    }
+    /// A sequence by name, in `public` when no schema is said; 42P01 when there is none, 42809 for another relation.
+    pub fn resolve_sequence(&self, schema: Option<&str>, name: &str) -> SqlResult<&Sequence> {
+        let inside = |inside: &str| {
+            self.candidates(name)
+                .filter_map(|id| self.sequence(id))
+                .find(|known| known.schema == inside && known.name == name)
+        };
+        if let Some(found) = self.schema_of_relation(schema, name).and_then(inside) {
+            return Ok(found);
+        }
+        let taken = |schema: &str| self.has_relation(schema, name);
+        if schema.map_or_else(|| self.searched.schemas().any(taken), taken) {
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
+        }
+        Err(SqlError::undefined_table(&schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))))
+    }
+    /// All sequences, by id.
+    pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
+        self.sequences.values()
+    }
+    /// Adds or replaces a sequence.
+    pub fn put_sequence(&mut self, sequence: Sequence) {
+        self.remove_sequence(sequence.id);
+        self.file(sequence.id, [Heading::name(&sequence.name)]);
+        self.sequences.insert(sequence.id, Arc::clone(&sequence));
+        self.refresh_tables_naming(sequence.id);
+    }
+    /// Takes a sequence out.
+    pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
+        self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [Heading::name(&old.name)]))
+    }
+    /// An object by its id.
+    pub fn object(&self, id: u32) -> Option<&Object> {
+        self.objects.get(&id)
+    }
+    /// All objects that are neither tables nor sequences, by id.
+    pub fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.objects.values()
+    }
+    /// Adds or replaces an object.
+    pub fn put_object(&mut self, object: Object) {
+        if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
+            self.directory.remove(old.id, Heading::of_object(&old));
+        }
+        self.file(object.id, Heading::of_object(&object));
+        self.call_anew(&object);
+    }
+
+    /// Takes an object out.
+    pub fn remove_object(&mut self, id: u32) -> Option<Object> {
+        let object = self.objects.remove(&id)?;
+        self.directory.remove(id, Heading::of_object(&object));
+        self.call_anew(&object);
+        Some(object)
+    }
+    /// What expressions may call: functions and operators that users have made.
+    pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> Callable {
+        Callable::of(expressions, self)
+    }
+    /// A table with one more expression, which may call what the catalog has.
+    pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
+        let mut saying = table.clone();
+        saying.family.callable = self.callable(table.expressions().chain([expression]));
+        saying
+    }
+    /// Tables learn that something which expressions call has changed.
+    fn call_anew(&mut self, changed: &Object) {
+        self.refresh_tables_naming(changed.id);
+        if !is_called(changed) {
+            return;
+        }
+        let speaking = |table: &&Table| {
+            let called = table.family.callable.objects();
+            let mut bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
+            called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
+                || bodies.any(|text| may_call(text, &crate::directory::words(text), changed))
+        };
+        let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
+        speaking.into_iter().for_each(|table| self.put(table));
+    }
+    /// Whether a schema before `pg_catalog` has an operator, or one of `functions`. Those may hide a built-in one.
+    pub fn hides_builtins(&self, functions: &[&str]) -> bool {
+        self.searched.path[..self.searched.builtins_at].iter().any(|schema| {
+            functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
+                || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema)
+        })
+    }
+    /// The object of a kind and name.
+    pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {
+        self.candidates(name)
+            .filter_map(|id| self.object(id))
+            .find(|known| known.kind == kind && known.name == name && known.schema == schema)
+    }
+    /// A view by name, looked for in the search path when no schema is said.
+    pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
+        self.named(ObjectKind::View, self.schema_of_relation(schema, name)?, name)
+    }
+    /// An operator class that an extension has made, looked for in the search path when no schema is said.
+    pub fn operator_class(&self, method: &str, name: &RelationName) -> Option<&Object> {
+        let is_here = |class: &Object| match &name.schema {
+            Some(schema) => *schema == class.schema,
+            None => self.searched.schemas().any(|schema| schema == class.schema),
+        };
+        self.of_kind(ObjectKind::OperatorClass)
+            .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
+    }
+    /// A schema that a user has made.
+    pub fn schema(&self, name: &str) -> Option<&Object> {
+        self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())
+    }
+    /// There is such a schema: every database has `public` until it is dropped.
+    pub fn has_schema(&self, name: &str) -> bool {
+        match self.named(ObjectKind::Schema, name, name) {
+            Some(schema) => !schema.is_gone(),
+            None => name == PUBLIC_SCHEMA,
+        }
+    }
+    /// Changes of a table's rows have triggers: its own, or those of the table that it is a partition of.
+    pub fn has_triggers(&self, table: u32) -> bool {
+        let fires = |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.goes_with(id));
+        std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
+    }
+    /// Rules change statements that write its rows.
+    pub fn has_rules(&self, table: u32) -> bool {
+        self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
+    }
+    /// The object ids of the type with this oid and of the types that it is made of. A built-in type has none.
+    pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
+        let (mut next, mut parts) = (Vec::from_iter(pg::oids::object_of(oid)), BTreeSet::new());
+        while let Some(id) = next.pop() {
+            let part = self.object(id).filter(|known| known.kind == ObjectKind::Type && parts.insert(id));
+            next.extend(part.iter().flat_map(|part| &part.objects));
+        }
+        parts
+    }
+    /// The type with this oid is a domain, or has one among its parts.
+    pub fn has_domain(&self, oid: u32) -> bool {
+        self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
+    }
+    /// Only the executor can write the table's rows: it has triggers, generated columns, domains, or expressions that need a session.
+    pub fn computes_rows(&self, table: u32) -> bool {
+        let Some(table) = self.by_id(table) else { return false };
+        self.has_triggers(table.id)
+            || table.family.callable.has_session_expression()
+            || table
+                .columns
+                .iter()
+                .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
+    }
+    /// The same for changes of its rows, with what foreign keys make of them.
+    pub fn computes_changes(&self, table: u32) -> bool {
+        let (mut next, mut seen) = (vec![table], BTreeSet::new());
+        while let Some(id) = next.pop() {
+            if !seen.insert(id) {
+                continue;
+            }
+            if self.computes_rows(id) {
+                return true;
+            }
+            let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
+            let keys = self.by_id(id).into_iter().flat_map(|table| self.keys_on(table));
+            for (child, key) in keys.filter(|(_, key)| is_action(key.on_update) || is_action(key.on_delete)) {
+                // The action may move rows to another partition, or computes a default.
+                if child.family.partitioned_by.is_some() || [key.on_update, key.on_delete].contains(&Action::SetDefault)
+                {
+                    return true;
+                }
+                next.push(child.id);
+            }
+        }
+        false
+    }
+    /// The query of the materialized view that a table is.
+    pub fn query_of(&self, table: u32) -> Option<&Object> {
+        self.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
+    }
+    /// A table, index, sequence or view has the name.
+    pub fn has_relation(&self, schema: &str, name: &str) -> bool {
+        self.relations_named(schema, name).next().is_some()
+    }
+
+    /// The ids of the tables, sequences and views with a name, and of the tables with such an index. A valid catalog has one at most.
+    pub(crate) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
+        self.candidates(name).filter(move |id| {
+            self.by_id(*id).is_some_and(|table| table.schema == schema && table.relation_names().any(|own| own == name))
+                || self.sequence(*id).is_some_and(|known| known.schema == schema && known.name == name)
+                || self
+                    .object(*id)
+                    .is_some_and(|known| known.kind == ObjectKind::View && known.schema == schema && known.name == name)
+        })
+    }
+
+    /// A name for something that belongs to columns of a table, as PostgreSQL makes one: `table_column_label`, with a number when it is
+    /// taken; `taken` are names that are about to be.
+    pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken: &[String]) -> String {
+        let has_key = |name: &str| {
+            let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
+            tables.any(|table| table.schema == schema && table.foreign_keys.iter().any(|key| key.name == name))
+        };
+        let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken.contains(name);
+        let name = |number: usize| {
+            let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
+            object_name(parts, &suffix)
+        };
+        (0..).map(name).find(free).expect("numbers do not end")
+    }
+    /// Takes a table out.
+    pub fn remove(&mut self, id: u32) -> Option<Table> {
+        let table = self.by_id.remove(&id)?;
+        self.directory.remove(id, Heading::of_table(&table));
+        // Another table may have taken the name in the same transaction.
+        if self.table(&table.schema, &table.name).is_some_and(|named| named.id == id) {
+            self.tables.remove(&Arc::new((table.schema.clone(), table.name.clone())));
+        }
+        Some(table)
+    }
+    /// Makes this catalog the successor of `older` at `ts`. Only the tables `touched` may differ; returns the changed and the dropped ones.
+    ///
+    /// A rewritten table and a new index can only be read at `ts` or later. What was before the first catalog is not known.
+    pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
+        self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
+        (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
+        let mut changed = Vec::new();
+        for id in BTreeSet::from_iter(touched) {
+            let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
+                (Some(old), Some(new)) if old.version != new.version => {
+                    if old.family.partitioned_by.is_some() && !old.family.has_same_children(&new.family) {
+                        self.made_by.insert(id, ts);
+                    }
+                    (Change::between(old, new), new.has_index_beyond(old))
+                }
+                (Some(_), None) => {
+                    self.made_by.remove(&id);
+                    (Change::Rows, false)
+                }
+                (None, Some(_)) => {
+                    self.made_by.insert(id, ts);
+                    continue;
+                }
+                _ => continue,
+            };
+            if change == Change::Rows || is_indexed {
+                let mut history =
+                    TableHistory { changed_at: ts, ..self.histories.get(&id).cloned().unwrap_or_default() };
+                if let (Some(old), Some(new)) = (older.by_id.get(&id), self.by_id.get(&id)) {
+                    history.record(old, new, ts);
+                }
+                self.histories.insert(id, history);
+            }
+            changed.push((id, change));
+        }
+        changed
+    }
+
+    /// Records that an index of a table is complete from `ts` on.
+    pub fn index_from(&mut self, (table, index): (u32, u32), ts: Timestamp) {
+        let mut history = self.histories.get(&table).cloned().unwrap_or_default();
+        history.changed_at = history.changed_at.max(ts);
+        history.indexed_at.insert(index, ts);
+        self.histories.insert(table, history);
+    }
+    /// The first timestamp at which a table's rows and all of its indexes are as its descriptor says.
+    pub fn usable_from(&self, table: u32) -> Timestamp {
+        self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
+    }
+    /// Whether a table was created after `ts`, or has got other partitions.
+    pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.made_by.get(&table).is_some_and(|made| *made > ts.max(self.known_from))
+    }
+    /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
+    pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
+    }
+    /// Whether a table's rows were copied to a new storage after `ts`. A snapshot at `ts` cannot read it then.
+    pub fn is_rewritten_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.histories.get(&table).is_some_and(|history| history.rewritten_at > ts)
+    }
+    /// Whether an index may lack entries at `read_ts`. `None` is a snapshot that is still to be taken.
+    pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
+        self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
+    }
+    /// The descriptor for choosing an access path at `read_ts`: newer indexes are not public in it.
+    pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
+        match self.histories.get(&table.id).zip(read_ts) {
+            Some((history, ts)) => history.readable_at(table, ts),
+            None => Cow::Borrowed(table),
+        }
+    }
+    /// Whether all of these tables were at `ts` what they are here, as far as it is known.
+    pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
+        let made = |table: &u32| self.made_by.get(table).is_none_or(|made| *made <= ts);
+        self.known_from <= ts && tables.iter().all(|(table, _)| made(table) && self.usable_from(*table) <= ts)
+    }
+}
+
+/// What a new descriptor means to those who use the table by the old one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Change {
+    /// Nothing: an index may be read that was kept up before, a constraint is known to hold.
+    Nothing,
+    /// Who writes has to keep something else.
+    Writes,
+    /// Rows, or what they are found by, are elsewhere.
+    Rows,
+}
+
+impl Change {
+    fn between(old: &TableDescriptor, new: &TableDescriptor) -> Self {
+        let same_place = old.storage_id == new.storage_id && old.family.has_same_rows(&new.family);
+        let same_rows = same_place && old.columns == new.columns && old.key == new.key;
+        if !same_rows || old.has_index_beyond(new) {
+            return Change::Rows;
+        }
+        // Those who do not know one that is not public are waited for before it counts, and those who still know one that is gone before its
+        // entries are deleted.
+        let indexes_kept =
+            new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
+        let keys = |table: &TableDescriptor| {
+            let validated = |key: &ForeignKeyDescriptor| ForeignKeyDescriptor { validated: true, ..key.clone() };
+            table.foreign_keys.iter().map(validated).collect::<Vec<_>>()
+        };
+        let kept = indexes_kept
+            && old.checks.iter().map(|check| &check.expr).eq(new.checks.iter().map(|check| &check.expr))
+            && old.family.referrers == new.family.referrers;
+        if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
+    }
+
+    /// Whoever uses the table in these modes can't go on.
+    pub fn breaks(self, used: Modes) -> bool {
+        match self {
+            Change::Nothing => false,
+            Change::Writes => used.iter().any(|mode| mode >= Mode::RowExclusive),
+            Change::Rows => true,
+        }
+    }
+}
+
+/// The longer part is cut until all fit a name.
+fn object_name(parts: [&str; 2], label: &str) -> String {
+    let [mut first, mut second] = parts;
+    let separators = usize::from(!second.is_empty()) + 1;
+    while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {
+        let longer = if first.len() >= second.len() { &mut first } else { &mut second };
+        let mut end = longer.len().saturating_sub(1);
+        while !longer.is_char_boundary(end) {
+            end -= 1;
+        }
+        *longer = &longer[..end];
+    }
+    match second {
+        "" => format!("{first}_{label}"),
+        second => format!("{first}_{second}_{label}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::descriptor::TableDescriptor;
+
+    #[test]
+    fn a_table_is_the_same_since_this_gateway_heard_of_its_form() {
+        let table = |id: u32, version: u64| {
+            Arc::new(TableDescriptor {
+                // Another one each time: a change of the rows.
+                storage_id: 10 * id + version as u32,
+                version,
+                ..TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new())
+            })
+        };
+        let follow = |version, older: &CatalogSnapshot, tables: Vec<Table>, at: u64| {
+            let mut catalog = CatalogSnapshot::new(version, tables);
+            catalog.succeed(older, vec![1, 2, 3], Timestamp(at));
+            catalog
+        };
+        let first = follow(1, &CatalogSnapshot::default(), vec![table(1, 1), table(2, 1)], 100);
+        let second = follow(2, &first, vec![table(1, 2), table(2, 1), table(3, 1)], 200);
+        let third = follow(3, &second, vec![table(1, 2), table(2, 1), table(3, 1)], 300);
+        let since = |table: u32| (0..400).find(|ts| third.same_since(&[(table, Mode::AccessShare)], Timestamp(*ts)));
+        assert_eq!([1, 2, 3].map(since), [Some(200), Some(100), Some(200)]);
+    }
+
+    #[test]
+    fn names_fit_and_are_free() {
+        let catalog = CatalogSnapshot::default();
+        assert_eq!(catalog.free_name("public", ["t", "a"], "seq", &[]), "t_a_seq");
+        assert_eq!(catalog.free_name("public", ["t", "a"], "seq", &["t_a_seq".into()]), "t_a_seq1");
+        let long = catalog.free_name("public", [&"x".repeat(63), &"y".repeat(40)], "key", &[]);
+        assert_eq!(long, format!("{}_{}_key", "x".repeat(29), "y".repeat(29)));
+        assert_eq!(catalog.free_name("public", ["t", ""], "pkey", &[]), "t_pkey");
+    }
+}

@@ -1,0 +1,193 @@
+//! Notes about rows and index entries that nobody reads any more.
+//!
+//! A schema change notes in its own transaction what it leaves behind; whoever fills rows outside of a transaction notes before
+//! that they are garbage should nobody publish them, and takes the note back when they are published. A note names the gateway
+//! that made it, which deletes: `crate::store::garbage` has the order of things, also for notes of gateways that are gone.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kv::{Client, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use proto::{
+    KeyRange,
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range, keyspace_range, table_range},
+};
+
+use crate::{
+    CatalogSnapshot,
+    changes::Changes,
+    error::SqlResult,
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
+};
+
+/// What nobody reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Garbage {
+    /// All rows and entries under a storage id.
+    Storage(u32),
+    /// The entries of an index of a table that stays: storage id, index id.
+    Index(u32, u32),
+}
+
+impl Garbage {
+    /// The keys that are deleted.
+    pub fn keys(self) -> KeyRange {
+        match self {
+            Garbage::Storage(storage_id) => table_range(SQL_KEYSPACE, storage_id),
+            Garbage::Index(storage_id, index) => index_range(SQL_KEYSPACE, storage_id, index),
+        }
+    }
+
+    fn note(self) -> Bytes {
+        match self {
+            Garbage::Storage(storage_id) => id_key(GARBAGE, storage_id),
+            Garbage::Index(storage_id, index) => {
+                let mut key = BytesMut::from(&id_key(DROPPED_INDEXES, storage_id)[..]);
+                key.put_u32(index);
+                key.freeze()
+            }
+        }
+    }
+
+    /// Whether a table of the catalog has it all the same: then a note about it means nothing.
+    pub fn is_published(self, catalog: &CatalogSnapshot) -> bool {
+        catalog.tables().any(|table| match self {
+            Garbage::Storage(storage_id) => table.storage_id == storage_id,
+            Garbage::Index(storage_id, index) => {
+                let mut ids = table.indexes.iter().map(|known| known.id);
+                let mut special = table.special_indexes.iter().map(|known| known.id);
+                table.storage_id == storage_id && (ids.any(|id| id == index) || special.any(|id| id == index))
+            }
+        })
+    }
+}
+
+/// A note.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// About what.
+    pub garbage: Garbage,
+    /// The gateway that made it.
+    pub owner: u64,
+}
+
+fn put_note(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
+    Ok(txn.put(garbage.note(), owner.to_be_bytes().to_vec())?)
+}
+
+fn left_by(changes: &Changes) -> impl Iterator<Item = Garbage> {
+    let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
+    storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
+}
+
+/// The keys that [`put`] writes. Its caller locks them first, because [`note`] or [`forget`] may have written them since its snapshot.
+pub fn note_keys(changes: &Changes) -> impl Iterator<Item = Bytes> {
+    left_by(changes).map(Garbage::note)
+}
+
+/// Notes in `txn` what `changes` leave behind.
+pub fn put(txn: &Txn, owner: u64, changes: &Changes) -> SqlResult<()> {
+    left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
+}
+
+/// Notes that something is about to be filled outside of a transaction: should nobody publish it, it is garbage. Who
+/// publishes it takes the note back with [`forget`].
+pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    put_note(&txn, owner, filled)?;
+    commit(&txn).await?;
+    Ok(())
+}
+
+/// These are published: they are no garbage.
+pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    published.iter().try_for_each(|published| txn.delete(published.note()))?;
+    commit(&txn).await?;
+    Ok(())
+}
+
+/// All notes that `txn` sees.
+pub async fn notes(txn: &Txn) -> SqlResult<Vec<Note>> {
+    let mut found = Vec::new();
+    for table in [GARBAGE, DROPPED_INDEXES] {
+        let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                found.push(decode(table, key.get(PREFIX_LEN..).unwrap_or_default(), &value)?);
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
+    const WHAT: &str = "a garbage record";
+    let id = |bytes: &[u8]| Ok::<_, crate::error::SqlError>(u32::from_be_bytes(number(bytes, WHAT)?));
+    let garbage = match (table, ids.split_at_checked(4)) {
+        (GARBAGE, Some((storage_id, []))) => Garbage::Storage(id(storage_id)?),
+        (DROPPED_INDEXES, Some((storage_id, index))) => Garbage::Index(id(storage_id)?, id(index)?),
+        _ => return Err(corrupt(WHAT)),
+    };
+    Ok(Note { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
+}
+
+/// Deletes what no gateway reads or writes any more, and its note. With the rows go the records that say which transactions were
+/// committed: not before `kv::COMMIT_MEMORY` has passed since the last commit there, and locks elsewhere whose primary is
+/// here are replaced by their outcome first. May be repeated.
+pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+    delete_keys(client, batch).await?;
+    delete_notes(&client.begin().await?, batch).await
+}
+
+async fn delete_keys(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+    let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
+    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE)).await?;
+    for range in &ranges {
+        client.delete_range_unsafe(range).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the notes and the statistics of a batch, and commits `txn`.
+async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
+    for garbage in batch {
+        txn.delete(garbage.note())?;
+        if let Garbage::Storage(storage_id) = *garbage {
+            for index in [crate::store::SUMMARIES, crate::store::SAMPLES] {
+                txn.delete(crate::store::statistics_key(index, storage_id))?;
+            }
+        }
+    }
+    commit(txn).await?;
+    Ok(())
+}
+
+/// Deletes what gateways that are gone have left, and their notes; notes that mean nothing are taken back.
+pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
+    let seen = client.begin().await?;
+    let catalog = load(&seen).await?;
+    for note in notes(&seen).await?.into_iter().filter(|note| gone.contains(&note.owner)) {
+        let txn = client.begin().await?;
+        let key = note.garbage.note();
+        // Locked: whoever else is at it is left alone.
+        let lock = RowLock {
+            mode: RowLockMode::Update,
+            on_locked: OnLocked::Skip,
+            absent: false,
+            label: Bytes::from_static(b"garbage is collected"),
+        };
+        let stands = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
+        if stands && note.garbage.is_published(&catalog) {
+            txn.delete(key)?;
+            commit(&txn).await?;
+        } else if stands {
+            tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
+            delete_keys(client, &[note.garbage]).await?;
+            delete_notes(&txn, &[note.garbage]).await?;
+        } else {
+            txn.rollback();
+        }
+    }
+    Ok(())
+}

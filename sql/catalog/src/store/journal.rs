@@ -1,0 +1,173 @@
+//! The journal of the catalog: the records that each of the last versions has written.
+//!
+//! A DDL transaction writes its entry beside its records, and PD passes the entry on to the gateways.
+//! A gateway that is further behind reads the entries after the version that it knows.
+//! So a change costs the same in a large catalog as in a small one.
+//!
+//! The journal is a ring, and only a shortcut. When an entry is missing, the gateway reads all records.
+//! That happens after a long absence, a very large change, or a restore.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv::{ScanOptions, Txn};
+use prost::Message;
+use proto::keyspace::{SQL_KEYSPACE, index_range, split_prefix};
+
+use crate::{
+    CatalogSnapshot,
+    error::SqlResult,
+    object, record, role,
+    snapshot::Record,
+    store::{self, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLES, SEQUENCES, corrupt, id_key, number},
+};
+
+/// Entries in the ring.
+const SLOTS: u64 = 128;
+/// A larger change gets no entry.
+const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// The key of a record, and its new bytes. `None`: the record is deleted.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Written {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Entry {
+    #[prost(uint64, tag = "1")]
+    version: u64,
+    #[prost(message, repeated, tag = "2")]
+    written: Vec<Written>,
+}
+
+impl Written {
+    fn decode(&self) -> SqlResult<Record> {
+        const WHAT: &str = "the key of a record";
+        let (_, table, _, id) = split_prefix(&self.key).ok_or_else(|| corrupt(WHAT))?;
+        Ok(match (table, &self.value) {
+            (DESCRIPTORS, Some(value)) => Record::Table(record::decode(value)?),
+            (SEQUENCES, Some(value)) => Record::Sequence(record::decode_sequence(value)?),
+            (OBJECTS, Some(value)) => Record::Object(object::decode(value)?),
+            (DESCRIPTORS | SEQUENCES | OBJECTS, None) => Record::Dropped(u32::from_be_bytes(number(id, WHAT)?)),
+            (ROLES, Some(value)) => Record::Roles(Arc::new(role::decode(value)?)),
+            (PROTECTIONS, value) => {
+                let ids = u64::from_be_bytes(number(id, WHAT)?);
+                let protection = value.as_ref().map(|value| record::record_of(value)).transpose()?;
+                Record::Protection(((ids >> 32) as u32, ids as u32), protection.map(Arc::new))
+            }
+            _ => return Err(corrupt(WHAT)),
+        })
+    }
+}
+
+/// The key of a version's entry.
+pub(crate) fn slot(version: u64) -> Bytes {
+    id_key(JOURNAL, (version % SLOTS) as u32)
+}
+
+/// A version of the catalog that is to be published.
+#[derive(Clone, Debug)]
+pub struct Version {
+    /// The value of the version counter.
+    pub number: u64,
+    /// The encoded entry. Empty when the change is too large, or another transaction has made the version.
+    pub entry: Bytes,
+}
+
+impl From<u64> for Version {
+    fn from(number: u64) -> Self {
+        Version { number, entry: Bytes::new() }
+    }
+}
+
+/// Writes the records of a version, and its entry.
+pub(crate) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult<Version> {
+    for Written { key, value } in written.iter().cloned() {
+        match value {
+            Some(value) => txn.put(key, value)?,
+            None => txn.delete(key)?,
+        }
+    }
+    let entry = Entry { version, written };
+    if entry.encoded_len() > MAX_ENTRY_BYTES {
+        return Ok(version.into());
+    }
+    let entry = record::versioned(&entry);
+    txn.put(slot(version), entry.clone())?;
+    Ok(Version { number: version, entry })
+}
+
+/// What leads from one version of the catalog to a later version.
+pub(crate) struct Update {
+    pub version: u64,
+    /// In the order of their writing.
+    pub records: Vec<Record>,
+    /// The records are all that there are.
+    pub is_whole: bool,
+}
+
+impl Update {
+    /// From version `known` to the version that `txn` sees. Version 0 is the empty catalog.
+    pub(crate) async fn read(txn: &Txn, known: u64) -> SqlResult<Self> {
+        let mut entries = txn.get_many(&[store::version_key(), slot(known + 1)]).await?;
+        let version = store::version_of(entries.remove(0))?;
+        if known == 0 || version > known + SLOTS {
+            return Self::whole(txn, version).await;
+        }
+        if version > known + 1 {
+            entries.extend(txn.get_many(&Vec::from_iter((known + 2..=version).map(slot))).await?);
+        }
+        let mut written = Vec::new();
+        for (wanted, bytes) in (known + 1..=version).zip(entries) {
+            match bytes.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()? {
+                Some(entry) if entry.version == wanted => written.extend(entry.written),
+                _ => return Self::whole(txn, version).await,
+            }
+        }
+        let records = written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
+        Ok(Update { version: version.max(known), records, is_whole: false })
+    }
+
+    /// From the version before an entry to the entry's version.
+    pub(crate) fn of_entry(entry: &[u8]) -> SqlResult<Self> {
+        let entry = record::record_of::<Entry>(entry)?;
+        let records = entry.written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
+        Ok(Update { version: entry.version, records, is_whole: false })
+    }
+
+    async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {
+        let mut records = Vec::new();
+        // Objects come before the tables whose expressions call them.
+        for table in [OBJECTS, DESCRIPTORS, SEQUENCES, ROLES, PROTECTIONS] {
+            let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
+            while let Some(page) = scan.next_page().await? {
+                for (key, value) in page.rows {
+                    records.push(Written { key, value: Some(value) }.decode()?);
+                }
+            }
+        }
+        Ok(Update { version, records, is_whole: true })
+    }
+
+    /// The catalog of all databases after the update.
+    pub(crate) fn applied_to(&self, known: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut catalog = if self.is_whole { CatalogSnapshot::default() } else { known.clone() };
+        catalog.version = self.version;
+        self.records.iter().for_each(|record| catalog.apply(record.clone()));
+        catalog
+    }
+
+    /// The ids of all tables that may be new, changed or dropped.
+    pub(crate) fn touched(&self, known: &CatalogSnapshot) -> Vec<u32> {
+        let ids = self.records.iter().filter_map(|record| match record {
+            Record::Table(table) => Some(table.id),
+            Record::Dropped(id) => Some(*id),
+            _ => None,
+        });
+        ids.chain(known.tables().take_while(|_| self.is_whole).map(|table| table.id)).collect()
+    }
+}

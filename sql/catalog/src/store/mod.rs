@@ -1,0 +1,442 @@
+//! The system tables: where descriptors live, as rows that transactions read and write.
+//!
+//! ```text
+//!   table 1  descriptors   table id u32              → descriptor (record.rs)
+//!   table 2  names         not used any more; older backups have rows
+//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup, 3 last role oid
+//!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
+//!   table 5  sequences     sequence id u32           → descriptor (record.rs)
+//!   table 6  values        value id u32              → called u8 ‖ last i64  changed in transactions of their own
+//!   table 7  dropped       storage id u32 ‖ index id u32 → whose                 entries of dropped indexes, see `garbage`
+//!   table 8  advisory      lock name                 → its holders              see `session::advisory`
+//!   table 9  notifications  number                   → channel and payload      see `session::notify`
+//!   table 10 table locks   table id u32              → who locks it             see `session::table_locks`
+//!   table 11 objects       object id u32             → descriptor (object.rs)   views, types, functions …
+//!   table 12 roles         0                         → all of them (role.rs)
+//!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
+//!   table 14 backup holds  id u64                    → the last renewal         see `session::backup::hold`
+//!   table 15 statistics    storage id u32            → counts, a sample         see `table::statistics`
+//!   table 16 journal       slot u32                  → a version's records      see `journal`
+//! ```
+//!
+//! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
+//! that, so none of them finds a descriptor changed that it started from, but when a lock was lost: then it is 40001.
+//! Ids come from a transaction of their own: an id that a DDL took and did not publish is never used again.
+
+pub mod garbage;
+pub mod journal;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kv::{Client, CommitOptions, Floor, OnLocked, RowLock, RowLockMode, Txn};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
+};
+
+pub use crate::changes::duplicate_relation;
+use crate::{
+    CatalogSnapshot, Sequence,
+    changes::Changes,
+    error::{SqlError, SqlResult, SqlState},
+    object, record, role,
+    sequence::{Block, Value},
+    store::journal::{Update, Version, Written},
+    table_locks::{
+        self, SessionId,
+        record::{Holder, holders_key},
+    },
+};
+
+/// The system table of table descriptors.
+pub const DESCRIPTORS: u32 = 1;
+const NAMES: u32 = 2;
+const COUNTERS: u32 = 3;
+pub(crate) const GARBAGE: u32 = 4;
+/// The system table of sequence descriptors.
+pub const SEQUENCES: u32 = 5;
+const SEQUENCE_VALUES: u32 = 6;
+pub(crate) const DROPPED_INDEXES: u32 = 7;
+/// The system table of object descriptors.
+pub const OBJECTS: u32 = 11;
+pub(crate) const ROLES: u32 = 12;
+pub(crate) const PROTECTIONS: u32 = 13;
+/// The system table of running backups.
+pub const BACKUP_HOLDS: u32 = 14;
+/// The system table of tables' statistics.
+pub const STATISTICS: u32 = 15;
+pub(crate) const JOURNAL: u32 = 16;
+/// The system tables that a backup has. The others are about one cluster, or are made again.
+pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
+
+/// The counter that has the catalog's version.
+pub const CATALOG_VERSION: u32 = 0;
+/// The counter that has the first id which is not reserved.
+pub const NEXT_ID: u32 = 1;
+/// The counter that tells of a restore.
+pub const RESTORED: u32 = 2;
+/// The counter that has the highest oid which was reserved for a role.
+const LAST_ROLE_OID: u32 = 3;
+/// The value of [`NEXT_ID`] during a restore.
+pub const RESTORING: u64 = u64::MAX;
+
+/// The one row of [`ROLES`].
+const ALL_ROLES: u32 = 0;
+
+/// How often a transaction on a counter is tried: each conflict means that another one got through.
+const COUNTER_ATTEMPTS: usize = 200;
+
+/// The key of a record in a system table.
+pub fn id_key(table: u32, id: u32) -> Bytes {
+    let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, table, 0)[..]);
+    key.put_u32(id);
+    key.freeze()
+}
+
+/// The key of an object's owner, privileges and policies.
+pub fn protection_key((database, oid): crate::protection::ProtectionKey) -> Bytes {
+    [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
+}
+
+/// XX001.
+pub fn corrupt(what: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
+}
+
+/// The bytes of a stored number; XX001 for another length.
+pub fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
+    bytes.try_into().map_err(|_| corrupt(what))
+}
+
+/// A counter's value, if it was ever set.
+pub async fn counter(txn: &Txn, id: u32) -> SqlResult<Option<u64>> {
+    match txn.get(&id_key(COUNTERS, id)).await? {
+        Some(bytes) => Ok(Some(u64::from_be_bytes(number(&bytes, "a counter")?))),
+        None => Ok(None),
+    }
+}
+
+/// Sets a counter in `txn`.
+pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
+    Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
+}
+
+/// Commits a transaction that is no session's.
+pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
+    txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
+}
+
+/// Makes the counters when there are none. Several gateways may do it at once: one gets through, the others find it done.
+pub async fn bootstrap(client: &Client) -> SqlResult<()> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        if counter(&txn, CATALOG_VERSION).await?.is_some() {
+            return Ok(());
+        }
+        txn.insert(id_key(COUNTERS, CATALOG_VERSION), 1u64.to_be_bytes().to_vec())?;
+        txn.insert(id_key(COUNTERS, NEXT_ID), u64::from(FIRST_USER_TABLE).to_be_bytes().to_vec())?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(()),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::AlreadyExists { .. }) => {}
+            // Unknown: the next round sees whether it happened.
+            Err(kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
+}
+
+/// `count` consecutive table ids that nobody else gets; the first of them. Dense, so that tables meet the founding regions' borders.
+pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        let first = next_id(&txn).await?;
+        set_counter(&txn, NEXT_ID, u64::from(first) + u64::from(count))?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(first),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
+}
+
+/// An oid above `last_oid` for a new role, which no other transaction gets. 55000 during a restore.
+pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        next_id(&txn).await?;
+        let oid = counter(&txn, LAST_ROLE_OID).await?.unwrap_or(0).max(u64::from(last_oid)).saturating_add(1);
+        set_counter(&txn, LAST_ROLE_OID, oid)?;
+        match commit(&txn).await {
+            Ok(_) => return u32::try_from(oid).map_err(|_| corrupt("role oids are used up")),
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Roles are being created by too many statements at once."))
+}
+
+/// The id that the next object gets. 55000 during a restore.
+pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
+    match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
+        RESTORING => Err(SqlError::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "a restore into this cluster has not finished",
+        )
+        .with_hint("Wait for flaredb restore, or run it again.")),
+        next => u32::try_from(next).map_err(|_| corrupt("table ids are used up")),
+    }
+}
+
+/// 55000 during a restore, for a change that needs no id: the end of the restore would undo that change.
+pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
+    next_id(&client.begin().await?).await.map(drop)
+}
+
+/// The catalog as the transaction sees it.
+pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
+    catch_up(txn, &CatalogSnapshot::default()).await
+}
+
+/// The same from an older catalog of all databases.
+pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    Ok(Update::read(txn, known.version).await?.applied_to(known))
+}
+
+/// The catalog at a time of the past; empty before there was one.
+pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
+    match counter(txn, CATALOG_VERSION).await? {
+        Some(_) => load(txn).await,
+        None => Ok(CatalogSnapshot::default()),
+    }
+}
+
+/// The catalog's version.
+pub async fn version(txn: &Txn) -> SqlResult<u64> {
+    version_of(txn.get(&version_key()).await?)
+}
+
+pub(crate) fn version_key() -> Bytes {
+    id_key(COUNTERS, CATALOG_VERSION)
+}
+
+pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
+    Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
+}
+
+/// Writes `changes` in `txn` and returns the version that they will have. Until `txn` ends, other changes of the catalog wait.
+///
+/// `known` is a recent catalog of all databases. `owner` is the gateway that deletes the garbage.
+/// The commit also takes the session of `locks` out of the records of these tables' locks.
+/// 40001 when another transaction has changed the same objects, 42P07 when a name is taken.
+pub async fn write(
+    (client, txn): (&Client, &Txn),
+    owner: u64,
+    known: &CatalogSnapshot,
+    changes: &Changes,
+    locks: Option<(SessionId, Vec<u32>)>,
+) -> SqlResult<Version> {
+    let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
+    let records = tables.iter().map(|table| holders_key(*table));
+    let mut others = Vec::from_iter(written(&changes).into_iter().map(|row| row.key));
+    others.push(journal::slot(known.version + 1));
+    others.extend(garbage::note_keys(&changes));
+    others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
+    let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
+    let newest = version_of(stored.next().flatten())?;
+    for (table, record) in tables.into_iter().zip(stored) {
+        let mut holders = table_locks::holders(record)?;
+        holders.retain(|holder| holder.session != session);
+        table_locks::put(txn, table, &holders)?;
+    }
+    if newest == known.version {
+        changes.rebase_roles(known);
+        changes.check(known)?;
+    } else {
+        let catalog = catch_up(&client.begin().await?, known).await?;
+        if catalog.version != newest {
+            return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
+        }
+        changes.rebase_roles(&catalog);
+        changes.check(&catalog)?;
+        locked(txn, vec![journal::slot(newest + 1)]).await?;
+    }
+    set_counter(txn, CATALOG_VERSION, newest + 1)?;
+    let version = journal::write(txn, newest + 1, written(&changes))?;
+    changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
+    garbage::put(txn, owner, &changes)?;
+    Ok(version)
+}
+
+/// The rows of the system tables that `changes` write.
+fn written(changes: &Changes) -> Vec<Written> {
+    let row = |table, id, value| Written { key: id_key(table, id), value };
+    let protections = changes.protections.iter().map(|(key, change)| Written {
+        key: protection_key(*key),
+        value: change.after.as_deref().map(record::versioned),
+    });
+    (changes.dropped.iter().map(|table| row(DESCRIPTORS, table.id, None)))
+        .chain(changes.dropped_sequences.iter().map(|id| row(SEQUENCES, *id, None)))
+        .chain(changes.dropped_objects.iter().map(|id| row(OBJECTS, *id, None)))
+        .chain(changes.put_objects.iter().map(|new| row(OBJECTS, new.id, Some(object::encode(new)))))
+        .chain(changes.put.iter().map(|new| row(DESCRIPTORS, new.id, Some(record::encode(new)))))
+        .chain(changes.put_sequences.iter().map(|new| row(SEQUENCES, new.id, Some(record::encode_sequence(new)))))
+        .chain(changes.roles.iter().map(|roles| row(ROLES, ALL_ROLES, Some(role::encode(roles)))))
+        .chain(protections)
+        .collect()
+}
+
+/// Locks keys, and reads what is newest there.
+async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+    let lock = RowLock {
+        mode: RowLockMode::Update,
+        on_locked: OnLocked::Wait,
+        absent: true,
+        label: Bytes::from_static(b"a change of the schema"),
+    };
+    Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
+}
+
+/// A sequence as it is now: as the store has it, or as the caller's transaction has changed it. 42P01 when it is gone.
+async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
+    match txn.get(&id_key(SEQUENCES, known.id)).await? {
+        Some(bytes) => {
+            let stored = record::decode_sequence(&bytes)?;
+            Ok(if known.version > stored.version { Sequence::clone(known) } else { stored })
+        }
+        None if !known.published => Ok(Sequence::clone(known)),
+        None => Err(SqlError::undefined_table(&known.name)),
+    }
+}
+
+/// How far the values of a sequence are reserved. That includes its tickets; see [`current_value`].
+pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
+    let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
+        return Ok(sequence.beginning());
+    };
+    decode_value(&bytes)
+}
+
+/// How far the values of a sequence are given out now.
+pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
+    let tickets = take_tickets(client, sequence, 0).await?;
+    if tickets.left == 0 {
+        sequence_value(&client.begin().await?, sequence).await
+    } else {
+        value_before(&tickets, sequence)
+    }
+}
+
+/// Takes a sequence's tickets back, which a change of its definition would make a gap. Returns where it stands then.
+pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
+    let tickets = take_tickets(client, sequence, u64::MAX).await?;
+    if tickets.left > 0 {
+        give_back(client, sequence, value_before(&tickets, sequence)?.last, decode_value(&tickets.value)?.last).await?;
+    }
+    sequence_value(&client.begin().await?, sequence).await
+}
+
+/// A sequence's tickets are the last of its reserved values. They count only under the definition that reserved them.
+async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
+    // A version can come twice, after a rollback.
+    let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
+    Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
+}
+
+fn value_before(tickets: &kv::Tickets, sequence: &Sequence) -> SqlResult<Value> {
+    let ahead = sequence.options.increment.wrapping_mul(tickets.left.cast_signed());
+    Ok(Value { last: decode_value(&tickets.value)?.last.wrapping_sub(ahead), called: true })
+}
+
+fn decode_value(bytes: &Bytes) -> SqlResult<Value> {
+    let [called, last @ ..] = number::<9>(bytes, "a sequence's value")?;
+    Ok(Value { last: i64::from_be_bytes(last), called: called != 0 })
+}
+
+fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
+    let mut bytes = BytesMut::with_capacity(9);
+    bytes.put_u8(value.called.into());
+    bytes.put_i64(value.last);
+    Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
+}
+
+/// Takes up to `wanted` values of a sequence, at least one; nobody else gets them, whatever happens to the caller. 2200H at its limit.
+pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlResult<Block> {
+    reserve_with_spare(client, sequence, wanted, 0).await
+}
+
+/// The same. If it has to commit, it reserves `spare` more values and leaves them with the leader, for the next callers of all nodes.
+pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
+    let wanted = wanted.max(1);
+    for _ in 0..COUNTER_ATTEMPTS {
+        let tickets = take_tickets(client, known, wanted).await?;
+        if tickets.left > 0 {
+            return Ok(known.advance(value_before(&tickets, known)?, wanted.min(tickets.left))?.0);
+        }
+        let txn = client.begin().await?;
+        let sequence = newest(&txn, known).await?;
+        let spare = if (sequence.value_id, &sequence.options) == (known.value_id, &known.options) { spare } else { 0 };
+        let (block, value) = sequence.advance(sequence_value(&txn, &sequence).await?, wanted + spare)?;
+        put_value(&txn, &sequence, value)?;
+        match commit(&txn).await {
+            Ok(commit_ts) if block.count > wanted => {
+                client.deposit_tickets(tickets, commit_ts, block.count - wanted).await?;
+                return Ok(Block { count: wanted, ..block });
+            }
+            Ok(_) => return Ok(block),
+            // Unknown: values that may have been taken are given to nobody.
+            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
+}
+
+/// Takes back the values behind `used`, unless the sequence has moved on from `reserved`.
+pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    let is_same = newest(&txn, sequence).await?.version == sequence.version;
+    if is_same && sequence_value(&txn, sequence).await? == (Value { last: reserved, called: true }) {
+        put_value(&txn, sequence, Value { last: used, called: true })?;
+        commit(&txn).await?;
+    }
+    Ok(())
+}
+
+/// Says where a sequence stands.
+pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
+    for _ in 0..COUNTER_ATTEMPTS {
+        let txn = client.begin().await?;
+        let sequence = newest(&txn, sequence).await?;
+        put_value(&txn, &sequence, Value { last, called })?;
+        match commit(&txn).await {
+            Ok(_) => return Ok(()),
+            Err(e) if e.is_retryable() => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
+}
+
+/// All keys of a storage id.
+pub fn rows_of(storage_id: u32) -> KeyRange {
+    proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
+}
+
+/// The index of [`STATISTICS`] that has the summaries.
+pub const SUMMARIES: u32 = 0;
+/// The index of [`STATISTICS`] that has the samples.
+pub const SAMPLES: u32 = 1;
+
+/// The key of a table's summary or sample.
+pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
+    [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+/// Who locks a table, and the catalog's version, as `txn` sees them.
+pub async fn table_lock_holders(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
+    let mut stored = txn.get_many(&[holders_key(table), version_key()]).await?.into_iter();
+    Ok((table_locks::holders(stored.next().flatten())?, version_of(stored.next().flatten())?))
+}

@@ -1,0 +1,97 @@
+//! The cache of the types that users have made: enums, domains, composite types, ranges.
+//!
+//! A session sees the committed version of its database's types, or its transaction's own version. Work outside of a session's
+//! task, such as a scan over columns, finds a type by its oid in the form that was learned last.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use arc_swap::ArcSwapOption;
+use parking_lot::RwLock;
+use pg::types::TypeSet;
+
+use crate::{object::Object, types::TypeRow};
+
+/// The types of one catalog of one database.
+pub(crate) struct Version {
+    /// The descriptors of the types, and of the functions that domains call, by id.
+    pub objects: BTreeMap<u32, Object>,
+    pub entries: BTreeMap<u32, Arc<Entry>>,
+    pub set: Arc<TypeSet>,
+}
+
+/// A type with its array, and a range with its multirange.
+pub(crate) struct Entry {
+    pub rows: Vec<&'static TypeRow>,
+    pub is_domain: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct DatabaseTypes {
+    pub committed: ArcSwapOption<Version>,
+    /// The version that was learned last.
+    pub latest: ArcSwapOption<Version>,
+}
+
+pub(crate) struct SessionTypes {
+    pub database: Arc<DatabaseTypes>,
+    pub uncommitted: ArcSwapOption<Version>,
+}
+
+pub(crate) static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
+/// The entry that was learned last for each object id.
+pub(crate) static ENTRIES: RwLock<BTreeMap<u32, Arc<Entry>>> = RwLock::new(BTreeMap::new());
+
+tokio::task_local! {
+    pub(crate) static SESSION: Arc<SessionTypes>;
+}
+
+pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
+    Arc::clone(DATABASES.write().entry(id).or_default())
+}
+
+/// Runs a session of the database with this id.
+pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
+    SESSION
+        .scope(Arc::new(SessionTypes { database: of_database(database), uncommitted: ArcSwapOption::empty() }), session)
+}
+
+/// Has `work` see the types of the running session, on whatever thread it is called.
+pub fn in_same_session(work: impl FnOnce()) -> impl FnOnce() {
+    let session = SESSION.try_with(Arc::clone).ok();
+    move || match session {
+        Some(session) => SESSION.sync_scope(session, work),
+        None => work(),
+    }
+}
+
+/// The running session sees the committed types again.
+pub fn end_transaction() {
+    _ = SESSION.try_with(|session| {
+        if session.uncommitted.load().is_some() {
+            session.uncommitted.store(None);
+        }
+    });
+}
+
+/// Reads the version that the running session sees.
+pub(crate) fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
+    let found = SESSION.try_with(|session| {
+        let (own, committed) = (session.uncommitted.load(), session.database.committed.load());
+        own.as_deref().or(committed.as_deref()).map(read)
+    });
+    found.ok().flatten()
+}
+
+fn entry(id: u32) -> Option<Arc<Entry>> {
+    read_visible(|version| version.entries.get(&id).cloned()).flatten().or_else(|| ENTRIES.read().get(&id).cloned())
+}
+
+/// The object with this id is a domain.
+pub fn is_domain(id: u32) -> bool {
+    entry(id).is_some_and(|entry| entry.is_domain)
+}
+
+/// The row of a type.
+pub fn row(oid: u32) -> Option<&'static TypeRow> {
+    entry(pg::oids::object_of(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
+}

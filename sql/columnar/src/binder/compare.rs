@@ -1,0 +1,167 @@
+//! Comparisons, and what a value is sorted, grouped and joined by.
+
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
+use datafusion::logical_expr::{BinaryExpr, Expr as Df, Operator, cast};
+use pg::tree;
+
+use super::{
+    encoding::{ArrowEncoding, data_type, fixed, is_enum},
+    function::{
+        Kernel, {self},
+    },
+    refused,
+};
+
+/// The operator of a comparison function, where it is one that Arrow has.
+pub(super) fn operator(function: u32) -> Option<Operator> {
+    tree::function(function).filter(|known| !known.asks)?;
+    Some(match tree::operator(function)? {
+        "=" => Operator::Eq,
+        "<>" => Operator::NotEq,
+        "<" => Operator::Lt,
+        "<=" => Operator::LtEq,
+        ">" => Operator::Gt,
+        ">=" => Operator::GtEq,
+        _ => return None,
+    })
+}
+
+/// Types among which Arrow compares as PostgreSQL does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Integer,
+    Float,
+    Numeric,
+    /// In the collation "C".
+    Text,
+    /// Blanks at the end count nothing.
+    Blanks,
+    /// Those that are compared with their own type only.
+    Own(PgType),
+    /// By [`pg::keys`].
+    Key(u32),
+}
+
+fn class(form: ColumnType) -> Option<Class> {
+    Some(match form.pg_type {
+        PgType::Int2 | PgType::Int4 | PgType::Int8 => Class::Integer,
+        PgType::Float4 | PgType::Float8 => Class::Float,
+        PgType::Numeric => Class::Numeric,
+        PgType::Text | PgType::Varchar | PgType::Name | PgType::Unknown => Class::Text,
+        PgType::Bpchar => Class::Blanks,
+        PgType::Bool
+        | PgType::Bytea
+        | PgType::Date
+        | PgType::Timestamp
+        | PgType::TimestampTz
+        | PgType::Uuid
+        | PgType::Oid => Class::Own(form.pg_type),
+        other if pg::keys::has(other.oid()) => Class::Key(other.oid()),
+        _ => return None,
+    })
+}
+
+fn key(encoded: &ArrowEncoding) -> Df {
+    function::call("key", Kernel::Key, vec![encoded.clone()], encoded.form)
+}
+
+fn float_key(encoded: &ArrowEncoding) -> Df {
+    function::call("float_key", Kernel::FloatKey, vec![encoded.clone()], PgType::Int8.plain())
+}
+
+/// Both sides so that Arrow compares them, each made of its own side alone; `None` where it can't.
+pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
+    let (a, b) = (class(left.form)?, class(right.form)?);
+    if a != b {
+        return None;
+    }
+    let same = (left.expr.clone(), right.expr.clone());
+    Some(match a {
+        Class::Text | Class::Own(_) => same,
+        Class::Integer => {
+            let wide = |form: ColumnType| match form.pg_type {
+                PgType::Int2 => 0,
+                PgType::Int4 => 1,
+                _ => 2,
+            };
+            let to = if wide(left.form) >= wide(right.form) { left.form } else { right.form };
+            let widened = |encoded: &ArrowEncoding| match encoded.form == to {
+                true => encoded.expr.clone(),
+                false => cast(encoded.expr.clone(), data_type(to)),
+            };
+            (widened(left), widened(right))
+        }
+        Class::Float => (float_key(left), float_key(right)),
+        Class::Numeric => match (left.form.precision_scale(), right.form.precision_scale()) {
+            (Some((p, s)), Some((q, t))) if p - s + s.max(t) <= MAX_PRECISION && q - t + s.max(t) <= MAX_PRECISION => {
+                numbers((left, p, s), (right, q, t))
+            }
+            _ => (key(left), key(right)),
+        },
+        Class::Blanks if left.form.max_characters().is_some() && right.form.max_characters().is_some() => same,
+        Class::Blanks | Class::Key(_) => (key(left), key(right)),
+    })
+}
+
+/// The same where only equality is asked. A column holds an enum as its label, which tells equality but no order.
+pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
+    if is_enum(left.form) && is_enum(right.form) {
+        Some((left.expr.clone(), right.expr.clone()))
+    } else {
+        pair(left, right)
+    }
+}
+
+/// Numerics of fixed scales. A constant takes the other side's scale where it can: conditions on a key are known by the bare column.
+fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncoding, u8, u8)) -> (Df, Df) {
+    let scale = s.max(t);
+    let form = fixed((p - s).max(q - t) + scale, scale);
+    let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..));
+    if is_constant(right) && t <= s && q - t <= p - s {
+        return (left.expr.clone(), right.in_form(left.form).expr);
+    }
+    if is_constant(left) && s <= t && p - s <= q - t {
+        return (left.in_form(right.form).expr, right.expr.clone());
+    }
+    (left.in_form(form).expr, right.in_form(form).expr)
+}
+
+/// `left op right`, where Arrow can say it.
+pub(super) fn compared(operator: Operator, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
+    let is_equality = matches!(operator, Operator::Eq | Operator::NotEq);
+    let (left, right) = if is_equality { equality_pair(left, right) } else { pair(left, right) }?;
+    Some(Df::BinaryExpr(BinaryExpr::new(Box::new(left), operator, Box::new(right))))
+}
+
+impl ArrowEncoding {
+    /// What the values sort, group and join by; 0A000 for a type that has no such thing.
+    pub fn key(&self) -> SqlResult<Df> {
+        pair(self, self)
+            .map(|(key, _)| key)
+            .ok_or_else(|| refused(format!("the order of type {}", self.form.sql_name())))
+    }
+
+    /// Equal values look the same: a group of them has one value.
+    pub fn is_its_group_key(&self) -> bool {
+        is_enum(self.form) || self.is_its_key()
+    }
+
+    /// Arrow orders the values as PostgreSQL does.
+    pub fn is_its_key(&self) -> bool {
+        self.key().is_ok_and(|key| key == self.expr)
+    }
+}
+
+/// `IS [NOT] DISTINCT FROM`, as a plain comparison of keys that are never NULL.
+///
+/// DataFusion has one rule for NULL keys in a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so it must not see its own operator.
+pub(super) fn distinct(not: bool, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
+    let (one, other) = equality_pair(left, right)?;
+    let [one, other] = [one, other].map(|expr| {
+        function::call("null_safe", Kernel::NullSafe, vec![ArrowEncoding { expr, form: left.form }], left.form)
+    });
+    Some(if not { one.eq(other) } else { one.not_eq(other) })
+}

@@ -1,0 +1,119 @@
+//! How the values of an expression stand in a column.
+//!
+//! The form is a [`ColumnType`], of which [`catalog::types::arrow`] says the Arrow type. It is the expression's own type, but for one: a numeric
+//! whose digits behind the point are the same in all rows is held as `numeric(p, s)`, a fixed-point column.
+
+use arrow::datatypes::{DataType, FieldRef};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, PgType, arrow as mapping, arrow::ColumnBuilder, numeric::MAX_PRECISION, values},
+};
+use datafusion::{common::ScalarValue, logical_expr::Expr as Df};
+use pg::Value;
+
+use super::{
+    from_datafusion,
+    function::{
+        Kernel, {self},
+    },
+    refused,
+};
+
+/// An expression and the form of its values.
+#[derive(Clone, Debug)]
+pub(super) struct ArrowEncoding {
+    pub expr: Df,
+    pub form: ColumnType,
+}
+
+/// The form of values of a type; 0A000 for one that no column has.
+pub(super) fn form_of(oid: u32) -> SqlResult<ColumnType> {
+    let pg_type = PgType::from_oid(oid).filter(|found| found.row().category != 'P');
+    pg_type.map(PgType::plain).ok_or_else(|| refused(format!("a value of type {}", pg::types::shown(oid))))
+}
+
+/// The Arrow field of a form.
+pub(super) fn field(name: &str, form: ColumnType) -> FieldRef {
+    mapping::stored_field(name, form).into()
+}
+
+pub(super) fn data_type(form: ColumnType) -> DataType {
+    field("", form).data_type().clone()
+}
+
+/// An enum, or a domain over one.
+pub(super) fn is_enum(form: ColumnType) -> bool {
+    form.pg_type.row().category == 'E'
+}
+
+/// `numeric(p, s)`, with as many digits as there are at most.
+pub(super) fn fixed(precision: u8, scale: u8) -> ColumnType {
+    let precision = precision.clamp(scale.max(1), MAX_PRECISION);
+    ColumnType::numeric(u64::from(precision), i64::from(scale)).unwrap_or(PgType::Numeric.plain())
+}
+
+impl ArrowEncoding {
+    /// A constant.
+    pub fn constant(value: &Value, oid: u32) -> SqlResult<Self> {
+        let mut form = form_of(oid)?;
+        if form.pg_type == PgType::Numeric
+            && let Ok(Datum::Numeric(decimal)) = values::datum(value.clone(), fixed(MAX_PRECISION, 0))
+            && !decimal.is_nan()
+        {
+            let digits = decimal.mantissa().unsigned_abs().checked_ilog10().map_or(1, |log| log as u8 + 1);
+            form = fixed(digits, decimal.scale());
+        }
+        let mut builder = ColumnBuilder::stored(form, 1);
+        builder.push(&values::datum(value.clone(), form)?)?;
+        let scalar = ScalarValue::try_from_array(&builder.finish(), 0).map_err(from_datafusion)?;
+        Ok(ArrowEncoding { expr: Df::Literal(scalar, None), form })
+    }
+
+    /// NULL of any type.
+    pub fn is_null(&self) -> bool {
+        matches!(&self.expr, Df::Literal(value, _) if value.is_null())
+    }
+
+    /// The same values in another form of their type.
+    pub fn in_form(&self, form: ColumnType) -> ArrowEncoding {
+        let plain = |form: ColumnType| match form.pg_type {
+            PgType::Text | PgType::Varchar | PgType::Name | PgType::Unknown => PgType::Text.plain(),
+            PgType::Bpchar | PgType::Numeric => form,
+            other if !form.is_opaque() => other.plain(),
+            _ => form,
+        };
+        if plain(self.form) == plain(form) {
+            return ArrowEncoding { expr: self.expr.clone(), form };
+        }
+        if self.is_null() {
+            let null = ScalarValue::try_from(&data_type(form)).unwrap_or(ScalarValue::Null);
+            return ArrowEncoding { expr: Df::Literal(null, None), form };
+        }
+        let widens = match (self.form.precision_scale(), form.precision_scale()) {
+            (Some((precision, scale)), Some((wider, finer))) => finer >= scale && wider - finer >= precision - scale,
+            _ => false,
+        };
+        if widens {
+            return ArrowEncoding { expr: datafusion::logical_expr::cast(self.expr.clone(), data_type(form)), form };
+        }
+        ArrowEncoding { expr: function::call("convert", Kernel::Convert, vec![self.clone()], form), form }
+    }
+}
+
+/// Values of several expressions of one type in one form, so that they can stand in one column.
+pub(super) fn unified(mut branches: Vec<ArrowEncoding>, oid: u32) -> SqlResult<(Vec<ArrowEncoding>, ColumnType)> {
+    let plain = form_of(oid)?;
+    let mut forms = branches.iter().filter(|branch| !branch.is_null()).map(|branch| branch.form);
+    let first = forms.next().unwrap_or(plain);
+    let form = match first.precision_scale() {
+        Some((_, scale)) => forms.try_fold(first, |known, other| {
+            let (precision, _) = known.precision_scale()?;
+            let (wider, _) = other.precision_scale().filter(|(_, other)| *other == scale)?;
+            Some(fixed(precision.max(wider), scale))
+        }),
+        None => None,
+    };
+    let form = form.unwrap_or(plain);
+    branches.iter_mut().for_each(|branch| *branch = branch.in_form(form));
+    Ok((branches, form))
+}

@@ -1,0 +1,387 @@
+//! Expressions: natively where Arrow computes the same, otherwise one function of `pg` for the whole tree above the columns it reads.
+
+use arrow::datatypes::DataType;
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
+use datafusion::{
+    functions::core::expr_fn::coalesce,
+    logical_expr::{Expr as Df, Like, Operator, cast, expr::InList, is_null, lit, not, when},
+};
+use pg::{
+    Value,
+    tree::{
+        BoolOp, BoolTest, Expr, ExprKind, Func, FuncForm, Var, {self},
+    },
+};
+
+use super::{
+    Binder, compare,
+    encoding::{ArrowEncoding, data_type, fixed, form_of, unified},
+    from_datafusion,
+    function::{
+        Kernel, {self},
+    },
+    refused,
+};
+use crate::kernel::{arithmetic, jsonb};
+
+/// A double holds every integer of so many digits. Arrow's one division by the scale then rounds as PostgreSQL's cast does.
+const FLOAT_DIGITS: u8 = 15;
+
+/// The digits that integers need.
+fn integer_digits(pg_type: PgType) -> Option<u8> {
+    Some(match pg_type {
+        PgType::Int2 => 5,
+        PgType::Int4 => 10,
+        PgType::Int8 => 19,
+        _ => return None,
+    })
+}
+
+fn truth(expr: Df) -> ArrowEncoding {
+    ArrowEncoding { expr, form: PgType::Bool.plain() }
+}
+
+impl Binder<'_> {
+    /// A condition of which only TRUE counts.
+    pub(super) fn condition(&mut self, expr: &Expr) -> SqlResult<Df> {
+        match &expr.kind {
+            ExprKind::Bool(BoolOp::And, parts) => {
+                let parts = parts.iter().map(|part| self.condition(part)).collect::<SqlResult<Vec<_>>>()?;
+                Ok(parts.into_iter().reduce(Df::and).unwrap_or_else(|| lit(true)))
+            }
+            ExprKind::Bool(BoolOp::Not, parts) => match &parts[..] {
+                [Expr { kind: ExprKind::SubLink(subquery), .. }] => match self.excluded(subquery)? {
+                    Some(condition) => Ok(condition),
+                    None => Ok(self.scalar(expr)?.expr),
+                },
+                _ => Ok(self.scalar(expr)?.expr),
+            },
+            ExprKind::SubLink(subquery) => match self.included(subquery)? {
+                Some(condition) => Ok(condition),
+                None => Ok(self.scalar(expr)?.expr),
+            },
+            _ => Ok(self.scalar(expr)?.expr),
+        }
+    }
+
+    /// What a step below has computed.
+    pub(super) fn done(&self, expr: &Expr) -> Option<ArrowEncoding> {
+        let level = self.levels.last()?;
+        level.done.iter().find(|(known, _)| known.ty == expr.ty && known.same(expr)).map(|(_, encoded)| encoded.clone())
+    }
+
+    fn scalars(&mut self, exprs: &[Expr]) -> SqlResult<Vec<ArrowEncoding>> {
+        exprs.iter().map(|expr| self.scalar(expr)).collect()
+    }
+
+    /// An expression.
+    pub(super) fn scalar(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
+        if let Some(encoded) = self.done(expr) {
+            return Ok(encoded);
+        }
+        let native = match &expr.kind {
+            ExprKind::Const(value) => Some(ArrowEncoding::constant(value, expr.ty)?),
+            ExprKind::Var(var) => Some(self.column(*var)?),
+            ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
+            ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
+            // An integer and an oid have the same bits, in columns of different types.
+            ExprKind::Relabel(inner, _)
+                if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
+            {
+                let inner = self.scalar(inner)?;
+                Some(inner.in_form(relabelled(inner.form, form_of(expr.ty)?)))
+            }
+            ExprKind::Bool(op, parts) => Some(truth(self.logic(*op, parts)?)),
+            ExprKind::NullTest(inner, is) if !is_row(inner.ty) => {
+                let inner = self.scalar(inner)?.expr;
+                Some(truth(if *is { is_null(inner) } else { inner.is_not_null() }))
+            }
+            ExprKind::BooleanTest(inner, test) => {
+                let inner = Box::new(self.scalar(inner)?.expr);
+                Some(truth(match test {
+                    BoolTest::IsTrue => Df::IsTrue(inner),
+                    BoolTest::IsNotTrue => Df::IsNotTrue(inner),
+                    BoolTest::IsFalse => Df::IsFalse(inner),
+                    BoolTest::IsNotFalse => Df::IsNotFalse(inner),
+                    BoolTest::IsUnknown => Df::IsUnknown(inner),
+                    BoolTest::IsNotUnknown => Df::IsNotUnknown(inner),
+                }))
+            }
+            ExprKind::SubLink(subquery) => Some(self.subquery(subquery)?),
+            ExprKind::Case(case) => Some(self.case(case, expr.ty)?),
+            // DataFusion writes each part but the last twice, so nested ones would double with each level.
+            ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
+                let (parts, form) = unified(self.scalars(parts)?, expr.ty)?;
+                Some(ArrowEncoding { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
+            }
+            ExprKind::Distinct { not, args, equal } if compare::operator(*equal).is_some() => match &args[..] {
+                [a, b] => compare::distinct(*not, &self.scalar(a)?, &self.scalar(b)?).map(truth),
+                _ => None,
+            },
+            ExprKind::ScalarArrayOp { func, any, args } => self.listed(*func, *any, args)?.map(truth),
+            ExprKind::Func(_) if let Some((name, document, key)) = jsonb_field(expr) => {
+                let form = form_of(expr.ty)?;
+                Some(ArrowEncoding {
+                    expr: function::call(name, Kernel::JsonbField(key.to_owned()), vec![self.scalar(document)?], form),
+                    form,
+                })
+            }
+            ExprKind::Func(call) => self.call(call, expr.ty)?,
+            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => return Err(refused("this aggregate")),
+            _ => None,
+        };
+        match native {
+            Some(encoded) => Ok(encoded),
+            None => self.interpret(expr),
+        }
+    }
+
+    fn logic(&mut self, op: BoolOp, parts: &[Expr]) -> SqlResult<Df> {
+        let mut parts = self.scalars(parts)?.into_iter().map(|part| part.expr);
+        let first = parts.next().unwrap_or_else(|| lit(true));
+        Ok(match op {
+            BoolOp::Not => not(first),
+            BoolOp::And => parts.fold(first, Df::and),
+            BoolOp::Or => parts.fold(first, Df::or),
+        })
+    }
+
+    /// A column of this query or of one around it.
+    fn column(&self, var: Var) -> SqlResult<ArrowEncoding> {
+        let at = self.levels.len().checked_sub(1 + var.levels_up).ok_or_else(|| refused("this column"))?;
+        let level = &self.levels[at];
+        // A subquery in FROM sees what is around its query, and with LATERAL what stands beside it: that no plan of columns has.
+        if self.levels.get(at + 1).is_some_and(|inner| inner.in_from) {
+            return Err(refused("LATERAL"));
+        }
+        let place = usize::try_from(var.attnum - 1).map_err(|_| refused("a whole row or a system column"))?;
+        let encoded = match level.grouped {
+            false => level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned(),
+            // Of a group only its keys are known.
+            true => {
+                let own = Var { levels_up: 0, ..var };
+                let known = level.done.iter().find(|(known, _)| known.kind == ExprKind::Var(own));
+                known.map(|(_, encoded)| encoded.clone())
+            }
+        };
+        let encoded = encoded.ok_or_else(|| refused("this column"))?;
+        if var.levels_up == 0 {
+            return Ok(encoded);
+        }
+        match encoded.expr {
+            Df::Column(column) => {
+                let field = super::encoding::field(&column.name, encoded.form);
+                Ok(ArrowEncoding { expr: Df::OuterReferenceColumn(field, column), form: encoded.form })
+            }
+            _ => Err(refused("this column of an outer query")),
+        }
+    }
+
+    fn case(&mut self, case: &tree::Case, oid: u32) -> SqlResult<ArrowEncoding> {
+        let operand = case.arg.as_deref().map(|operand| self.scalar(operand)).transpose()?;
+        let has_operand = operand.is_some();
+        self.cases.extend(operand);
+        let conditions: SqlResult<Vec<ArrowEncoding>> = case.whens.iter().map(|(when, _)| self.scalar(when)).collect();
+        if has_operand {
+            self.cases.pop();
+        }
+        let results = case.whens.iter().map(|(_, then)| then).chain([&*case.default]);
+        let results = results.map(|result| self.scalar(result)).collect::<SqlResult<Vec<_>>>()?;
+        let (mut results, form) = unified(results, oid)?;
+        let default = results.pop().ok_or_else(|| refused("an empty CASE"))?;
+        let mut branches = conditions?.into_iter().zip(results);
+        let (first, then) = branches.next().ok_or_else(|| refused("an empty CASE"))?;
+        let mut built = when(first.expr, then.expr);
+        for (condition, then) in branches {
+            built = built.when(condition.expr, then.expr);
+        }
+        Ok(ArrowEncoding { expr: built.otherwise(default.expr).map_err(from_datafusion)?, form })
+    }
+
+    /// `x = ANY (list)` and `x <> ALL (list)`, of a list that is written out.
+    fn listed(&mut self, function: u32, any: bool, args: &[Expr]) -> SqlResult<Option<Df>> {
+        let negated = match (compare::operator(function), any) {
+            (Some(Operator::Eq), true) => false,
+            (Some(Operator::NotEq), false) => true,
+            _ => return Ok(None),
+        };
+        let [value, list] = args else { return Ok(None) };
+        let items: Vec<ArrowEncoding> = match &list.kind {
+            ExprKind::Array { elements, multidims: false, .. } => self.scalars(elements)?,
+            ExprKind::Const(Value::Array(array)) => {
+                let Some(element) = pg::types::row(list.ty).map(|row| row.elem) else { return Ok(None) };
+                let constant =
+                    |item: &Option<Value>| ArrowEncoding::constant(item.as_ref().unwrap_or(&Value::Null), element);
+                array.values.iter().map(constant).collect::<SqlResult<_>>()?
+            }
+            _ => return Ok(None),
+        };
+        let value = self.scalar(value)?;
+        let mut side = None;
+        let mut list = Vec::with_capacity(items.len());
+        for item in &items {
+            let Some((left, right)) = compare::equality_pair(&value, item) else { return Ok(None) };
+            // All items are compared with one form of the value.
+            if side.get_or_insert_with(|| left.clone()) != &left {
+                return Ok(None);
+            }
+            list.push(right);
+        }
+        let Some(side) = side else { return Ok(Some(lit(negated))) };
+        Ok(Some(Df::InList(InList { expr: Box::new(side), list, negated })))
+    }
+
+    /// A function that Arrow has.
+    fn call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<ArrowEncoding>> {
+        if tree::function(call.oid).is_none() {
+            self.activate_names();
+        }
+        let Some(known) = tree::function(call.oid).filter(|known| !known.asks) else { return Ok(None) };
+        if call.retset {
+            return Err(refused("a set in an expression"));
+        }
+        if let (Some(distance), [a, b]) = (pg::extensions::distance(known.body), &call.args[..])
+            && [a, b].iter().all(|operand| pg::types::is_of_extension(operand.ty))
+        {
+            let form = PgType::Float8.plain();
+            let expr = function::call(known.body, Kernel::Distance(distance), self.scalars(&call.args)?, form);
+            return Ok(Some(ArrowEncoding { expr, form }));
+        }
+        if let ([a, b], Some(operator)) = (&call.args[..], compare::operator(call.oid)) {
+            return Ok(compare::compared(operator, &self.scalar(a)?, &self.scalar(b)?).map(truth));
+        }
+        if let (
+            "textlike" | "textnlike" | "bpcharlike" | "bpcharnlike" | "texticlike" | "texticnlike",
+            [text, pattern],
+        ) = (known.body, &call.args[..])
+        {
+            return self.like(known.body, text, pattern);
+        }
+        let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
+        if let (true, [inner]) = (is_cast, &call.args[..]) {
+            let inner = self.scalar(inner)?;
+            return Ok(widened(&inner, form_of(oid)?));
+        }
+        let FuncForm::Operator(_) = call.form else { return Ok(None) };
+        let operator = match tree::operator(call.oid) {
+            Some("+") => Operator::Plus,
+            Some("-") => Operator::Minus,
+            Some("*") => Operator::Multiply,
+            Some("/") => Operator::Divide,
+            Some("%") => Operator::Modulo,
+            _ => return Ok(None),
+        };
+        let [a, b] = &call.args[..] else { return Ok(None) };
+        let (a, b) = (self.scalar(a)?, self.scalar(b)?);
+        arithmetic(operator, &a, &b, form_of(oid)?)
+    }
+
+    /// LIKE with a pattern that is known; one that ends in the escape character is an error that `pg` reports.
+    fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
+        let Some(Value::Text(known)) = pattern.as_const() else { return Ok(None) };
+        if known.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
+            || (body.contains("ic") && !known.is_ascii())
+        {
+            return Ok(None);
+        }
+        let text = self.scalar(text)?;
+        // The text of a char(n) has its blanks.
+        if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
+            return Ok(None);
+        }
+        let like = Like {
+            negated: body.contains("nlike"),
+            expr: Box::new(text.expr),
+            pattern: Box::new(lit(known.clone())),
+            escape_char: None,
+            case_insensitive: false,
+        };
+        Ok(Some(truth(Df::Like(like))))
+    }
+}
+
+/// The function, the document and the key of `document -> 'key'` or `document ->> 'key'`.
+pub(super) fn jsonb_field(expr: &Expr) -> Option<(&'static str, &Expr, &str)> {
+    let ExprKind::Func(call) = &expr.kind else { return None };
+    let [document, Expr { kind: ExprKind::Const(Value::Text(key)), .. }] = &call.args[..] else { return None };
+    let body = tree::function(call.oid).filter(|known| !known.asks)?.body;
+    (matches!(body, "jsonb_object_field" | "jsonb_object_field_text") && jsonb::is_plain_key(key)).then_some((
+        body,
+        document,
+        key.as_str(),
+    ))
+}
+
+fn has_coalesce(expr: &Expr) -> bool {
+    expr.find(0, &mut |expr, depth| (depth == 0 && matches!(expr.kind, ExprKind::Coalesce(_))).then_some(())).is_some()
+}
+
+fn is_row(oid: u32) -> bool {
+    oid == pg::oid::RECORD || pg::types::row(oid).is_some_and(|row| row.kind == b'c')
+}
+
+/// The form of a value that is taken for one of another type of the same bytes.
+fn relabelled(from: ColumnType, to: ColumnType) -> ColumnType {
+    let same = from.pg_type == to.pg_type && from.pg_type == PgType::Numeric;
+    if same { from } else { to }
+}
+
+/// A cast that cannot fail, which Arrow makes.
+fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
+    let from = inner.form.pg_type;
+    let cast_to = |form: ColumnType| ArrowEncoding { expr: cast(inner.expr.clone(), data_type(form)), form };
+    match (from, to.pg_type) {
+        (PgType::Int2, PgType::Int4 | PgType::Int8)
+        | (PgType::Int4, PgType::Int8)
+        | (PgType::Int2 | PgType::Int4 | PgType::Int8, PgType::Float8)
+        | (PgType::Float4, PgType::Float8) => Some(cast_to(to)),
+        (PgType::Numeric, PgType::Float8) if inner.form.precision_scale()?.0 <= FLOAT_DIGITS => Some(cast_to(to)),
+        (integer, PgType::Numeric) => integer_digits(integer).map(|digits| cast_to(fixed(digits, 0))),
+        // char(n) is held without its blanks, which the cast takes off.
+        (PgType::Bpchar, PgType::Text | PgType::Varchar) if inner.form.max_characters().is_some() => {
+            Some(ArrowEncoding { expr: inner.expr.clone(), form: to })
+        }
+        _ => None,
+    }
+}
+
+/// `+ - * / %` of numbers, with PostgreSQL's errors.
+fn arithmetic(
+    operator: Operator,
+    a: &ArrowEncoding,
+    b: &ArrowEncoding,
+    gives: ColumnType,
+) -> SqlResult<Option<ArrowEncoding>> {
+    let is = |wanted: fn(PgType) -> bool| wanted(a.form.pg_type) && wanted(b.form.pg_type) && wanted(gives.pg_type);
+    let form = if is(PgType::is_integer) || is(|found| matches!(found, PgType::Float4 | PgType::Float8)) {
+        gives
+    } else {
+        let (Some((p, s)), Some((q, t))) = (a.form.precision_scale(), b.form.precision_scale()) else {
+            return Ok(None);
+        };
+        match operator {
+            Operator::Plus | Operator::Minus if (p - s).max(q - t) + s.max(t) < MAX_PRECISION => {
+                fixed((p - s).max(q - t) + s.max(t) + 1, s.max(t))
+            }
+            Operator::Multiply if s + t <= MAX_PRECISION => fixed(p.saturating_add(q).min(MAX_PRECISION), s + t),
+            // A quotient has as many digits as PostgreSQL finds right for each value.
+            _ => return Ok(None),
+        }
+    };
+    let (left, right) = (data_type(a.form), data_type(b.form));
+    let computed =
+        arithmetic::call(operator, a.expr.clone(), b.expr.clone(), &left, &right).map_err(from_datafusion)?;
+    // Arrow's decimals of the result have all digits that there are.
+    let expr = if form.pg_type == PgType::Numeric || form.pg_type.is_integer() {
+        cast(computed, data_type(form))
+    } else {
+        computed
+    };
+    Ok(Some(ArrowEncoding { expr, form }))
+}
+
+/// The type of rows in a count.
+pub(super) const COUNT: DataType = DataType::Int64;

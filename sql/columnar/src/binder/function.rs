@@ -1,0 +1,225 @@
+//! Our functions in DataFusion's expressions.
+
+use std::{
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray, BinaryBuilder, Float64Array, Int64Array},
+    datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Int64Type},
+    row::{RowConverter, SortField},
+};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType},
+};
+use datafusion::{
+    common::{Result, ScalarValue, tree_node::TreeNode},
+    logical_expr::{
+        ColumnarValue, Expr as Df, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    },
+};
+use table::read::arrow_values::{column_of, values_of};
+
+use super::{
+    encoding::{ArrowEncoding, field, is_enum},
+    interpreter::Interpreter,
+};
+use crate::{
+    failure::{external, from_datafusion},
+    kernel::{
+        float_key::{exact_float_key, float_key, float_of_key},
+        jsonb,
+        memo::MemoKey,
+        wide_sum,
+    },
+};
+
+/// What a function does.
+#[derive(Clone, Debug)]
+pub(super) enum Kernel {
+    /// `pg::eval` computes an expression.
+    Interpret(Arc<Interpreter>),
+    /// An extension computes a number from the stored bytes of two values.
+    Distance(pg::extensions::Distance),
+    /// The field of jsonb documents with this key, as jsonb or as text.
+    JsonbField(String),
+    /// All arguments in Arrow's row format, whose bytes compare as the rows do.
+    Pack(Arc<RowConverter>),
+    /// The column at this position of such rows.
+    Unpack(Arc<RowConverter>, usize),
+    /// See [`wide_sum::decimals`].
+    WideDecimal,
+    /// See [`wide_sum::scales`].
+    Scale,
+    /// See [`wide_sum::numerics`].
+    WideSum,
+    /// The same column, which the optimizer does not recognise.
+    Same,
+    /// The same value in another form.
+    Convert,
+    /// Bytes that compare as the value does.
+    Key,
+    /// Bytes that are equal when Arrow finds the values equal, or both are NULL.
+    NullSafe,
+    /// A number that compares as a float does: −0 is 0, NaN the greatest.
+    FloatKey,
+    /// The same, but −0 stays apart from 0.
+    ExactFloatKey,
+    /// The float of such a number.
+    FloatOfKey,
+}
+
+/// A call of a function whose value has this form.
+pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, form: ColumnType) -> Df {
+    let volatility = Volatility::Immutable;
+    let signature =
+        if arguments.is_empty() { Signature::nullary(volatility) } else { Signature::any(arguments.len(), volatility) };
+    let (exprs, forms) = arguments.into_iter().map(|argument| (argument.expr, argument.form)).unzip();
+    let gives = match kernel {
+        Kernel::Key | Kernel::NullSafe => Arc::new(Field::new("", DataType::Binary, true)),
+        Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
+        _ => field("", form),
+    };
+    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, gives, signature }).call(exprs)
+}
+
+/// Whether an expression may raise an error for some row.
+pub fn may_fail(expr: &Df) -> bool {
+    let is_harmless = |function: &dyn ScalarUDFImpl| {
+        function
+            .downcast_ref::<PgFunction>()
+            .is_some_and(|own| !matches!(own.kernel, Kernel::Interpret(_) | Kernel::Distance(_)))
+    };
+    let fails = |expr: &Df| matches!(expr, Df::ScalarFunction(call) if !is_harmless(call.func.inner().as_ref()));
+    expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)
+}
+
+#[derive(Debug)]
+struct PgFunction {
+    name: String,
+    kernel: Kernel,
+    forms: Vec<ColumnType>,
+    form: ColumnType,
+    gives: FieldRef,
+    signature: Signature,
+}
+
+impl PgFunction {
+    fn identity(&self) -> (&str, (&str, usize), &[ColumnType], ColumnType) {
+        let detail = match &self.kernel {
+            Kernel::Interpret(interpreter) => (interpreter.text.as_str(), 0),
+            Kernel::JsonbField(key) => (key.as_str(), 0),
+            Kernel::Unpack(_, at) => ("", *at),
+            _ => ("", 0),
+        };
+        (&self.name, detail, &self.forms, self.form)
+    }
+}
+
+impl PartialEq for PgFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for PgFunction {}
+
+impl Hash for PgFunction {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.identity().hash(state);
+    }
+}
+
+impl ScalarUDFImpl for PgFunction {
+    fn name(&self) -> &str {
+        &self.name
+    }
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+    fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
+        Ok(self.gives.data_type().clone())
+    }
+    fn return_field_from_args(&self, _arguments: ReturnFieldArgs) -> Result<FieldRef> {
+        Ok(Arc::clone(&self.gives))
+    }
+    fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let one = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
+        let rows = if one { 1 } else { arguments.number_rows };
+        let arrays =
+            arguments.args.into_iter().map(|argument| argument.into_array(rows)).collect::<Result<Vec<_>>>()?;
+        let result = self.rows(&arrays, rows).map_err(external)?;
+        Ok(if one {
+            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
+        } else {
+            ColumnarValue::Array(result)
+        })
+    }
+}
+
+impl PgFunction {
+    fn keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
+        let (mut keys, mut key) = (BinaryBuilder::with_capacity(column.len(), column.len() * 8), Vec::new());
+        for value in values_of(&column, self.form)? {
+            key.clear();
+            pg::keys::write(self.form.pg_type.oid(), &value, &mut key)?;
+            keys.append_option((!value.is_null()).then_some(&key));
+        }
+        Ok(Arc::new(keys.finish()))
+    }
+
+    fn rows(&self, arguments: &[ArrayRef], rows: usize) -> SqlResult<ArrayRef> {
+        match &self.kernel {
+            Kernel::Interpret(interpreter) => interpreter.run(arguments, &self.forms, rows, self.form),
+            Kernel::Distance(distance) => {
+                let pairs = arguments[0].as_binary::<i32>().iter().zip(arguments[1].as_binary::<i32>());
+                let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
+                Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
+            }
+            Kernel::JsonbField(key) if self.form.pg_type == PgType::Text => {
+                jsonb::field_texts(arguments[0].as_binary(), key)
+            }
+            Kernel::JsonbField(key) => Ok(jsonb::fields(arguments[0].as_binary(), key)),
+            Kernel::Pack(converter) => pack(converter, arguments),
+            Kernel::Unpack(converter, at) => {
+                let rows = converter.from_binary(arguments[0].as_binary::<i32>().clone());
+                Ok(converter.convert_rows(&rows).map_err(from_datafusion)?.swap_remove(*at))
+            }
+            Kernel::WideDecimal => wide_sum::decimals(arguments[0].as_binary()),
+            Kernel::Scale => Ok(wide_sum::scales(arguments[0].as_binary())),
+            Kernel::WideSum => wide_sum::numerics(arguments[0].as_primitive(), arguments[1].as_primitive()),
+            Kernel::Same => Ok(Arc::clone(&arguments[0])),
+            Kernel::Convert => column_of([values_of(&arguments[0], self.forms[0])], self.form),
+            Kernel::Key if is_enum(self.form) => {
+                MemoKey::Bytes.apply(&arguments[0], &pg::Zone::utc(), |labels| self.keys(labels))
+            }
+            Kernel::Key => self.keys(Arc::clone(&arguments[0])),
+            Kernel::NullSafe => {
+                let converter = RowConverter::new(vec![SortField::new(arguments[0].data_type().clone())]);
+                pack(&converter.map_err(from_datafusion)?, arguments)
+            }
+            Kernel::FloatKey | Kernel::ExactFloatKey => {
+                let floats: Float64Array = match arguments[0].data_type() {
+                    DataType::Float32 => arguments[0].as_primitive::<Float32Type>().unary(f64::from),
+                    _ => arguments[0].as_primitive::<Float64Type>().clone(),
+                };
+                let keys: Int64Array = if let Kernel::FloatKey = self.kernel {
+                    floats.unary(float_key)
+                } else {
+                    floats.unary(exact_float_key)
+                };
+                Ok(Arc::new(keys))
+            }
+            Kernel::FloatOfKey => {
+                let floats: Float64Array = arguments[0].as_primitive::<Int64Type>().unary(float_of_key);
+                Ok(Arc::new(floats))
+            }
+        }
+    }
+}
+
+fn pack(converter: &RowConverter, columns: &[ArrayRef]) -> SqlResult<ArrayRef> {
+    Ok(Arc::new(converter.convert_columns(columns).and_then(|rows| rows.try_into_binary()).map_err(from_datafusion)?))
+}

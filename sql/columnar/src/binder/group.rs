@@ -1,0 +1,306 @@
+//! GROUP BY and aggregates.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
+use datafusion::{
+    functions_aggregate::{
+        average::avg_udaf,
+        bool_and_or::{bool_and_udaf, bool_or_udaf},
+        count::count_udaf,
+        expr_fn,
+        first_last::first_value,
+        min_max::{max_udaf, min_udaf},
+        sum::sum_udaf,
+    },
+    logical_expr::{AggregateUDF, Expr as Df, LogicalPlanBuilder, cast, expr::AggregateFunction, lit},
+};
+use pg::{
+    Value,
+    eval::{self, ColumnId},
+    tree::{
+        Aggref, Expr, ExprKind, Func, FuncForm, Query, {self},
+    },
+};
+
+use super::{
+    Binder, column,
+    encoding::{ArrowEncoding, data_type, fixed, form_of},
+    expr::COUNT,
+    from_datafusion,
+    function::{
+        Kernel, {self},
+    },
+    refused,
+};
+use crate::kernel::{Percentile, Summand};
+
+/// `pg_proc.oid` of `numeric_div`.
+const DIVISION: u32 = 1727;
+/// Digits that hold every bigint and leave room for the sum of 10^9 of them.
+const BIGINT_SUM_DIGITS: u8 = 28;
+/// Digits of a count.
+const COUNT_DIGITS: u8 = 19;
+
+/// What becomes of an aggregate: calls of DataFusion's, and their value.
+enum AggregatePlan {
+    /// One call, whose column has the value.
+    Call(Df, ColumnType),
+    /// One call, which gives an integer as a bigint.
+    Integer(Df, ColumnType),
+    /// One call, which gives a float by its key.
+    Float(Df, ColumnType),
+    /// The two calls of a sum of numerics without a fixed scale.
+    WideSum { sum: Df, scale: Df },
+    /// A sum and a count: their quotient is as exact as PostgreSQL's.
+    Average { sum: Box<AggregatePlan>, count: Df },
+}
+
+impl Binder<'_> {
+    /// A plan of the groups; 0A000 when an aggregate is none of DataFusion's.
+    pub(super) fn group(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+        let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
+        for item in &query.group {
+            let expr = &query.targets[item.target].expr;
+            let value = self.scalar(expr)?;
+            let name = self.name_for(&value.expr);
+            if value.is_its_group_key() {
+                keys.push(group_key(&value, &plan).alias(&name));
+            } else {
+                let key = self.name("key");
+                keys.push(value.key()?.alias(key));
+                calls.push(first_value(value.expr, Vec::new()).alias(&name));
+            }
+            done.push((expr.clone(), ArrowEncoding { expr: column(&name), form: value.form }));
+        }
+        let mut found = Vec::new();
+        for expr in query.targets.iter().map(|target| &target.expr).chain(&query.having) {
+            leaves(expr, &done, &mut found);
+        }
+        for expr in found {
+            let is_done = |(known, _): &(Expr, ArrowEncoding)| known.ty == expr.ty && known.same(expr);
+            if done.iter().any(is_done) {
+                continue;
+            }
+            let encoded = match &expr.kind {
+                ExprKind::Agg(aggregate) => {
+                    let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
+                    self.value_of(made, &mut calls)?
+                }
+                // It hangs on a primary key that is among the keys.
+                _ => {
+                    let value = self.scalar(expr)?;
+                    let name = self.name_for(&value.expr);
+                    calls.push(first_value(value.expr, Vec::new()).alias(&name));
+                    ArrowEncoding { expr: column(&name), form: value.form }
+                }
+            };
+            done.push((expr.clone(), encoded));
+        }
+        if keys.is_empty() && calls.is_empty() {
+            let name = self.name("count");
+            calls.push(expr_fn::count(lit(1_i64)).alias(name));
+        }
+        let level = self.level();
+        (level.done, level.grouped) = (done, true);
+        // DataFusion 56 pushes conditions without columns below an aggregate without keys, which gives its one row all the same. Below a limit
+        // they do not go.
+        let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
+        let alone = keys.is_empty() && has_conditions;
+        let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
+        if alone { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }
+    }
+
+    /// Adds a call to those of the groups, and returns its column.
+    fn add_call(&mut self, call: Df, form: ColumnType, calls: &mut Vec<Df>) -> ArrowEncoding {
+        let name = self.name(if let Df::AggregateFunction(call) = &call { call.func.name() } else { "value" });
+        calls.push(call.alias(&name));
+        ArrowEncoding { expr: column(&name), form }
+    }
+
+    /// The value of an aggregate over the columns of its calls.
+    fn value_of(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<ArrowEncoding> {
+        let (bigint, numeric) = (PgType::Int8.plain(), PgType::Numeric.plain());
+        let cast_to = |expr, form| ArrowEncoding { expr: cast(expr, data_type(form)), form };
+        Ok(match plan {
+            AggregatePlan::Call(call, form) => self.add_call(call, form, calls),
+            AggregatePlan::Integer(call, form) => cast_to(self.add_call(call, bigint, calls).expr, form),
+            AggregatePlan::Float(call, form) => {
+                let key = self.add_call(call, bigint, calls);
+                cast_to(function::call("float", Kernel::FloatOfKey, vec![key], PgType::Float8.plain()), form)
+            }
+            AggregatePlan::WideSum { sum, scale } => {
+                let parts = vec![self.add_call(sum, numeric, calls), self.add_call(scale, PgType::Int2.plain(), calls)];
+                ArrowEncoding { expr: function::call("numeric", Kernel::WideSum, parts, numeric), form: numeric }
+            }
+            AggregatePlan::Average { sum, count } => {
+                let as_numeric = |part: ArrowEncoding| {
+                    if part.form == bigint { cast_to(part.expr, fixed(COUNT_DIGITS, 0)) } else { part }
+                };
+                let operands = [self.value_of(*sum, calls)?, self.add_call(count, bigint, calls)];
+                self.quotient(operands.map(as_numeric).into())?
+            }
+        })
+    }
+
+    /// The quotient of two numerics, with as many digits as PostgreSQL gives it.
+    fn quotient(&mut self, operands: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
+        let operand = |at| eval::column(ColumnId(at), pg::oid::NUMERIC, -1);
+        let division = Func {
+            oid: DIVISION,
+            args: vec![operand(0), operand(1)],
+            form: FuncForm::Call,
+            variadic: false,
+            retset: false,
+        };
+        self.interpret_over(Expr::new(ExprKind::Func(division), pg::oid::NUMERIC), operands)
+    }
+
+    fn aggregate(&mut self, aggregate: &Aggref, oid: u32) -> SqlResult<Option<AggregatePlan>> {
+        let plain = aggregate.levels_up == 0 && !aggregate.variadic && aggregate.args.len() <= 1;
+        let name = tree::function(aggregate.oid).filter(|known| !known.asks).map_or("", |known| known.name);
+        if !plain || (!aggregate.distinct.is_empty() && name != "count") {
+            return Ok(None);
+        }
+        let filter = aggregate.filter.as_deref().map(|filter| self.condition(filter)).transpose()?;
+        let argument = aggregate.args.first().map(|argument| self.scalar(argument)).transpose()?;
+        let distinct = !aggregate.distinct.is_empty();
+        let call = |function: Arc<AggregateUDF>, argument: Df| {
+            let filter = filter.clone().map(Box::new);
+            Df::AggregateFunction(AggregateFunction::new_udf(
+                function,
+                vec![argument],
+                distinct,
+                filter,
+                Vec::new(),
+                None,
+            ))
+        };
+        match aggregate.order.is_empty() {
+            true => native(name, argument, form_of(oid)?, distinct, &call),
+            false => Ok(argument.and_then(|argument| percentile(name, aggregate, &argument, &call))),
+        }
+    }
+}
+
+/// A value that groups the rows of `input`.
+///
+/// DataFusion takes a unique column of one side of a join to determine all keys, and then drops keys of sorts and groups above.
+/// A function hides the column (`findings/datafusion_group_order.sh`).
+pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df {
+    match input.schema().functional_dependencies().is_empty() {
+        true => value.expr.clone(),
+        false => function::call("same", Kernel::Same, vec![value.clone()], value.form),
+    }
+}
+
+/// One of DataFusion's aggregates of the same meaning.
+fn native(
+    name: &str,
+    argument: Option<ArrowEncoding>,
+    gives: ColumnType,
+    distinct: bool,
+    call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df,
+) -> SqlResult<Option<AggregatePlan>> {
+    let Some(argument) = argument else {
+        return Ok((name == "count").then(|| AggregatePlan::Call(call(count_udaf(), lit(1_i64)), gives)));
+    };
+    let form = argument.form;
+    Ok(Some(match name {
+        "count" if distinct => match argument.key() {
+            Ok(key) => AggregatePlan::Call(call(count_udaf(), key), gives),
+            Err(_) => return Ok(None),
+        },
+        "count" => AggregatePlan::Call(call(count_udaf(), argument.expr), gives),
+        "bool_and" | "every" => AggregatePlan::Call(call(bool_and_udaf(), argument.expr), gives),
+        "bool_or" => AggregatePlan::Call(call(bool_or_udaf(), argument.expr), gives),
+        "sum" => return Ok(sum(&argument, call)),
+        "avg" if form.pg_type == PgType::Float8 => {
+            AggregatePlan::Call(call(avg_udaf(), Summand::function().call(vec![argument.expr])), gives)
+        }
+        "avg" if let Some(sum) = sum(&argument, call) => {
+            AggregatePlan::Average { sum: Box::new(sum), count: call(count_udaf(), argument.expr) }
+        }
+        "min" | "max" => {
+            let function = if name == "min" { min_udaf() } else { max_udaf() };
+            match form.pg_type {
+                PgType::Float4 | PgType::Float8 => AggregatePlan::Float(call(function, exact_key(&argument)), form),
+                _ if argument.is_its_key() => AggregatePlan::Call(call(function, argument.expr), form),
+                _ => return Ok(None),
+            }
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// A percentile of integers or floats, with a constant fraction.
+fn percentile(
+    name: &str,
+    aggregate: &Aggref,
+    argument: &ArrowEncoding,
+    call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df,
+) -> Option<AggregatePlan> {
+    let ("percentile_cont" | "percentile_disc", [fraction], [order]) =
+        (name, &aggregate.direct[..], &aggregate.order[..])
+    else {
+        return None;
+    };
+    let Value::Float8(fraction @ 0.0..=1.0) = *fraction.as_const()? else { return None };
+    let function = Percentile::function(fraction, name == "percentile_cont", tree::descends(order.operator)?);
+    match argument.form.pg_type {
+        PgType::Float4 | PgType::Float8 => {
+            Some(AggregatePlan::Float(call(function, exact_key(argument)), argument.form))
+        }
+        other => other
+            .is_integer()
+            .then(|| AggregatePlan::Integer(call(function, cast(argument.expr.clone(), COUNT)), argument.form)),
+    }
+}
+
+fn exact_key(float: &ArrowEncoding) -> Df {
+    function::call("exact_float_key", Kernel::ExactFloatKey, vec![float.clone()], PgType::Int8.plain())
+}
+
+fn sum(argument: &ArrowEncoding, call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df) -> Option<AggregatePlan> {
+    if argument.form.pg_type != PgType::Numeric || !argument.form.is_opaque() {
+        return sum_of(argument).map(|(summand, form)| AggregatePlan::Call(call(sum_udaf(), summand), form));
+    }
+    let decimal = function::call("decimal", Kernel::WideDecimal, vec![argument.clone()], argument.form);
+    let scale = function::call("scale", Kernel::Scale, vec![argument.clone()], PgType::Int2.plain());
+    Some(AggregatePlan::WideSum { sum: call(sum_udaf(), decimal), scale: call(max_udaf(), scale) })
+}
+
+/// What is added up, and the form of the sum.
+fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
+    Some(match argument.form.pg_type {
+        PgType::Int2 | PgType::Int4 => (cast(argument.expr.clone(), COUNT), PgType::Int8.plain()),
+        PgType::Int8 => {
+            let digits = fixed(BIGINT_SUM_DIGITS, 0);
+            (cast(argument.expr.clone(), data_type(digits)), fixed(MAX_PRECISION, 0))
+        }
+        PgType::Numeric => {
+            let (_, scale) = argument.form.precision_scale()?;
+            (
+                cast(argument.expr.clone(), data_type(fixed(BIGINT_SUM_DIGITS.max(scale), scale))),
+                fixed(MAX_PRECISION, scale),
+            )
+        }
+        PgType::Float8 => (Summand::function().call(vec![argument.expr.clone()]), PgType::Float8.plain()),
+        _ => return None,
+    })
+}
+
+/// Aggregates, and columns outside of them that no key computes.
+pub(super) fn leaves<'e>(expr: &'e Expr, done: &[(Expr, ArrowEncoding)], found: &mut Vec<&'e Expr>) {
+    if done.iter().any(|(known, _)| known.ty == expr.ty && known.same(expr)) {
+        return;
+    }
+    match &expr.kind {
+        ExprKind::Agg(_) => found.push(expr),
+        ExprKind::Var(var) if var.levels_up == 0 => found.push(expr),
+        _ => expr.children().into_iter().for_each(|child| leaves(child, done, found)),
+    }
+}

@@ -1,0 +1,215 @@
+//! Expressions that Arrow does not compute. The whole tree above its columns becomes one function, which `pg::eval` runs row by row.
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType},
+};
+use pg::{
+    Facts, Names, Runtime, Value,
+    eval::{self, ColumnId, RowEnvironment, Scalar},
+    tree::{self, Expr, ExprKind, Volatility},
+};
+use table::{
+    memory,
+    read::arrow_values::{column_of, values_of},
+};
+
+use super::{
+    Binder,
+    encoding::{ArrowEncoding, fixed, form_of, is_enum},
+    expr::jsonb_field,
+    function::{self, Kernel},
+    refused,
+};
+use crate::kernel::memo::MemoKey;
+
+/// Digits of a whole field of a date at most.
+const FIELD_DIGITS: u8 = 10;
+/// Rows whose values are held at a time. They stay in the processor's cache.
+const ROWS_AT_ONCE: usize = 2048;
+
+/// An expression whose registers are the arguments of a function.
+#[derive(Debug)]
+pub(super) struct Interpreter {
+    scalar: Scalar,
+    /// No expression of another meaning has this text.
+    pub text: String,
+    memo: Option<MemoKey>,
+    names: Arc<Names>,
+    facts: Arc<Facts>,
+}
+
+impl Interpreter {
+    /// The values of `rows` rows, in the form `result`.
+    pub fn run(
+        &self,
+        arguments: &[ArrayRef],
+        forms: &[ColumnType],
+        rows: usize,
+        result: ColumnType,
+    ) -> SqlResult<ArrayRef> {
+        let each_row = |arguments: &[ArrayRef], rows: usize| {
+            let chunks = (0..rows).step_by(ROWS_AT_ONCE).map(|start| {
+                let length = ROWS_AT_ONCE.min(rows - start);
+                let columns =
+                    arguments.iter().zip(forms).map(|(column, form)| values_of(&column.slice(start, length), *form));
+                let columns = columns.collect::<SqlResult<_>>()?;
+                Ok(memory::bounded(None, || self.evaluate(columns, length))?)
+            });
+            column_of(chunks, result)
+        };
+        match (self.memo, arguments) {
+            (Some(memo), [column]) => {
+                memo.apply(column, &self.facts.zone, |few| each_row(std::slice::from_ref(&few), few.len()))
+            }
+            _ => each_row(arguments, rows),
+        }
+    }
+
+    fn evaluate(&self, mut columns: Vec<Vec<Value>>, rows: usize) -> pg::Result<Vec<Value>> {
+        let (mut registers, runtime) =
+            (vec![Value::Null; columns.len()], Runtime::new(&self.facts, &self.names, &pg::NoHost));
+        let values = (0..rows).map(|at| {
+            registers
+                .iter_mut()
+                .zip(&mut columns)
+                .for_each(|(register, column)| std::mem::swap(register, &mut column[at]));
+            self.scalar.eval(&mut RowEnvironment::new(&registers, &[], &runtime))
+        });
+        values.collect()
+    }
+}
+
+impl Binder<'_> {
+    /// One function for a whole tree. 0A000 where it needs the session.
+    pub(super) fn interpret(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
+        let mut tree = expr.clone();
+        let arguments = self.take_leaves(&mut tree)?;
+        self.interpret_over(tree, arguments)
+    }
+
+    /// The same for a tree whose registers are `arguments`.
+    pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
+        self.activate_names();
+        let (volatility, asks) = tree::behaviour(&tree);
+        if asks || may_call_users(&tree) {
+            return Err(refused("a function that asks the session"));
+        }
+        self.reads_settings |= volatility != Volatility::Immutable || has_hidden_call(&tree);
+        let name = name_of(&tree);
+        let memo = if let [only] = &arguments[..] { memo_key(&tree, only.form) } else { None };
+        let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
+        let form = if is_whole_field { fixed(FIELD_DIGITS, 0) } else { form_of(tree.ty)? };
+        let (names, facts) = (Arc::clone(&self.block.names), Arc::clone(self.facts));
+        let interpreter = Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, names, facts };
+        Ok(ArrowEncoding {
+            expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form),
+            form,
+        })
+    }
+
+    /// Takes what an expression reads out of it, and leaves registers in its place.
+    fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<ArrowEncoding>> {
+        // CASE and casts of arrays have such values of their own.
+        let is_own = |kind: &ExprKind| match kind {
+            ExprKind::Case(case) => case.arg.is_some(),
+            kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_)),
+        };
+        let has_own = expr.find(0, &mut |expr, _| is_own(&expr.kind).then_some(())).is_some();
+        if has_own && !self.cases.is_empty() {
+            return Err(refused("such an expression in a CASE"));
+        }
+        let mut leaves: Vec<Expr> = Vec::new();
+        expr.each_mut(0, &mut |expr, _| {
+            expr.location = None;
+            let is_leaf = (matches!(expr.kind, ExprKind::CaseTest) && !has_own)
+                || matches!(
+                    expr.kind,
+                    ExprKind::SubLink(_)
+                        | ExprKind::SubColumn(_)
+                        | ExprKind::Agg(_)
+                        | ExprKind::Window(_)
+                        | ExprKind::Grouping(_)
+                )
+                || is_column_or_its_field(expr)
+                || self.done(expr).is_some();
+            if is_leaf {
+                let at = leaves.iter().position(|known| known.ty == expr.ty && known.same(expr)).unwrap_or_else(|| {
+                    leaves.push(expr.clone());
+                    leaves.len() - 1
+                });
+                *expr = eval::column(ColumnId(at as u32), expr.ty, expr.typmod);
+            }
+            is_leaf
+        });
+        leaves.iter().map(|leaf| self.scalar(leaf)).collect()
+    }
+}
+
+/// An operator or a domain's constraint in it may be a function of a user.
+fn may_call_users(expr: &Expr) -> bool {
+    let itself = match expr.kind {
+        ExprKind::ScalarArrayOp { func: oid, .. }
+        | ExprKind::NullIf { equal: oid, .. }
+        | ExprKind::Distinct { equal: oid, .. } => tree::function(oid).is_none_or(|known| known.asks),
+        ExprKind::CoerceToDomain(..) => pg::types::is_domain(expr.ty),
+        _ => false,
+    };
+    itself || expr.children().into_iter().any(may_call_users)
+}
+
+/// Some part calls a function that is no node of the tree, as the operator of ANY is. That may be stable.
+fn has_hidden_call(expr: &Expr) -> bool {
+    use ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
+    !matches!(
+        expr.kind,
+        Const(_) | Var(_) | Func(_) | Relabel(..) | Bool(..) | NullTest(..) | Case(_) | CaseTest | Coalesce(_)
+    ) || expr.children().into_iter().any(has_hidden_call)
+}
+
+fn is_column_or_its_field(expr: &Expr) -> bool {
+    matches!(expr.kind, ExprKind::Var(_))
+        || jsonb_field(expr).is_some_and(|(_, document, _)| is_column_or_its_field(document))
+}
+
+/// What decides the value of an expression over one register, which has this form.
+fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
+    if is_enum(form) {
+        return Some(MemoKey::Bytes);
+    }
+    let of_operands = || {
+        let mut keys = expr
+            .children()
+            .into_iter()
+            .filter(|operand| operand.first_var().is_some())
+            .map(|operand| memo_key(operand, form));
+        keys.next()?.filter(|first| keys.all(|other| other == Some(*first)))
+    };
+    period_of(expr).or_else(of_operands).or((form.pg_type == PgType::Date).then_some(MemoKey::DAY))
+}
+
+/// The period in which a call on a date or a timestamp in a register has one value.
+fn period_of(expr: &Expr) -> Option<MemoKey> {
+    let ExprKind::Func(call) = &expr.kind else { return None };
+    let (time, others) = call.args.split_last()?;
+    eval::as_column(time).filter(|_| [pg::oid::DATE, pg::oid::TIMESTAMP, pg::oid::TIMESTAMPTZ].contains(&time.ty))?;
+    match (tree::function(call.oid)?.name, others) {
+        ("date", []) => Some(MemoKey::DAY),
+        ("date_trunc" | "date_part" | "extract", [Expr { kind: ExprKind::Const(Value::Text(unit)), .. }]) => {
+            MemoKey::of_unit(&unit.to_ascii_lowercase())
+        }
+        _ => None,
+    }
+}
+
+/// For EXPLAIN.
+fn name_of(expr: &Expr) -> &'static str {
+    match &expr.kind {
+        ExprKind::Func(call) => tree::function(call.oid).map_or("function", |known| known.name),
+        ExprKind::CoerceViaIo(..) => "cast",
+        _ => "expression",
+    }
+}

@@ -1,0 +1,267 @@
+//! The binder: from an analysed query block to a logical plan.
+//!
+//! The crate `pg` has decided every name, type and cast; nothing is coerced here or by DataFusion. An expression that Arrow computes
+//! with PostgreSQL's meaning becomes one of DataFusion's, any other one function over its columns. Everything else is 0A000.
+//!
+//! | file | |
+//! | --- | --- |
+//! | `encoding` | how the values of an expression stand in a column |
+//! | `from` | FROM |
+//! | `expr`, `compare` | expressions; comparisons, order and equality |
+//! | `interpreter` | expressions that `pg::eval` computes |
+//! | `function` | our functions in DataFusion's expressions |
+//! | `subquery` | subqueries in expressions |
+//! | `group`, `window`, `sets` | GROUP BY, windows, UNION and its kin, DISTINCT |
+
+mod compare;
+mod encoding;
+mod expr;
+mod from;
+mod function;
+mod group;
+mod interpreter;
+mod sets;
+mod subquery;
+mod window;
+
+use std::{collections::HashMap, sync::Arc};
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::ColumnType,
+};
+use datafusion::{
+    common::Column,
+    logical_expr::{Expr as Df, LogicalPlan, LogicalPlanBuilder, SortExpr},
+};
+use pg::{
+    Facts, Value,
+    tree::{Expr, ExprKind, Query, SortGroup},
+};
+use planner::plan::ColumnarBlock;
+
+use self::encoding::ArrowEncoding;
+pub use self::function::may_fail;
+use crate::{failure::from_datafusion, ordered::Ordered};
+
+/// The result of [`bind`].
+pub struct BoundBlock {
+    /// Not optimised yet.
+    pub plan: LogicalPlan,
+    /// The forms of its columns.
+    pub column_types: Vec<ColumnType>,
+    /// It calls a stable function, so it serves only one statement.
+    pub reads_settings: bool,
+}
+
+/// Binds a block with its arguments as constants. A missing argument is NULL.
+pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<Facts>) -> SqlResult<BoundBlock> {
+    let mut query = block.query.clone();
+    query.each_expr_mut(0, &mut |expr, _| {
+        expr.each_mut(0, &mut |expr, _| {
+            if let ExprKind::Param(number) = expr.kind {
+                expr.kind = ExprKind::Const(arguments.get(number - 1).cloned().unwrap_or(Value::Null));
+            }
+            false
+        });
+    });
+    let (levels, names, cases, sub) = Default::default();
+    let mut binder = Binder { block, facts, levels, names, cases, sub, reads_settings: false };
+    let BoundQuery { plan, columns } = binder.query(&query)?;
+    let (plan, columns) = binder.projected(plan.into(), columns)?;
+    let column_types = columns.iter().map(|column| column.form).collect();
+    Ok(BoundBlock { plan: plan.build().map_err(from_datafusion)?, column_types, reads_settings: binder.reads_settings })
+}
+
+/// What the binder does not take: 0A000.
+fn refused(what: impl std::fmt::Display) -> SqlError {
+    SqlError::unsupported(format!("{what} over columns"))
+}
+
+/// Binds one block.
+struct Binder<'a> {
+    block: &'a ColumnarBlock,
+    facts: &'a Arc<Facts>,
+    /// The queries around what is being bound, the innermost last.
+    levels: Vec<Level>,
+    /// How many columns are called so. No two columns of a plan have one name, or DataFusion would mix them up.
+    names: HashMap<String, usize>,
+    /// The operands of the CASEs around an expression.
+    cases: Vec<ArrowEncoding>,
+    /// The columns of the subquery that a test of ANY or ALL reads.
+    sub: Vec<ArrowEncoding>,
+    /// See [`BoundBlock::reads_settings`].
+    reads_settings: bool,
+}
+
+/// What the expressions of a query can read.
+#[derive(Default)]
+struct Level {
+    /// The columns of each relation of FROM.
+    relations: Vec<Vec<ArrowEncoding>>,
+    /// What a step below has computed: keys of groups, aggregates, windows.
+    done: Vec<(Expr, ArrowEncoding)>,
+    /// Rows are groups by now: only what is done can be read.
+    grouped: bool,
+    /// It is a subquery in FROM.
+    in_from: bool,
+}
+
+/// What the names for values of a column begin with. Only [`Binder::name`] writes `#`.
+fn stem(name: &str) -> &str {
+    name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
+}
+
+/// A plan and its columns.
+struct BoundQuery {
+    plan: LogicalPlan,
+    columns: Vec<ArrowEncoding>,
+}
+
+impl Binder<'_> {
+    /// Makes the block's functions known on this thread. Reading or writing a value makes the thread forget them.
+    fn activate_names(&self) {
+        pg::Runtime::new(self.facts, &self.block.names, &pg::NoHost).activate();
+    }
+
+    /// A new name: `k`, then `k#2` and so on.
+    fn name(&mut self, like: &str) -> String {
+        let count = self.names.entry(like.to_owned()).or_default();
+        *count += 1;
+        if *count == 1 { like.to_owned() } else { format!("{like}#{count}") }
+    }
+
+    /// A new name for the values of an expression, by which EXPLAIN can be read.
+    fn name_for(&mut self, expr: &Df) -> String {
+        let like = match expr {
+            Df::Column(column) | Df::OuterReferenceColumn(_, column) => &column.name,
+            Df::ScalarFunction(call) => call.func.name(),
+            Df::Cast(cast) => return self.name_for(&cast.expr),
+            _ => "",
+        };
+        self.name(stem(like))
+    }
+
+    fn level(&mut self) -> &mut Level {
+        if self.levels.is_empty() {
+            self.levels.push(Level::default());
+        }
+        let last = self.levels.len() - 1;
+        &mut self.levels[last]
+    }
+
+    /// Columns that have the values of `exprs`, each under a name of its own.
+    fn projected(
+        &mut self,
+        plan: LogicalPlanBuilder,
+        exprs: Vec<ArrowEncoding>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        let mut named = Vec::with_capacity(exprs.len());
+        let mut columns = Vec::with_capacity(exprs.len());
+        for encoded in exprs {
+            let name = self.name_for(&encoded.expr);
+            columns.push(ArrowEncoding { expr: column(&name), form: encoded.form });
+            named.push(encoded.expr.alias(name));
+        }
+        // A plan without columns loses its rows.
+        if named.is_empty() {
+            let name = self.name("row");
+            named.push(datafusion::logical_expr::lit(true).alias(name));
+        }
+        Ok((plan.project(named).map_err(from_datafusion)?, columns))
+    }
+
+    fn query(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+        self.within(Level::default(), |binder| binder.query_here(query))
+    }
+
+    /// A subquery in FROM, which does not see what stands beside it.
+    fn query_in_from(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+        self.within(Level { in_from: true, ..Level::default() }, |binder| binder.query_here(query))
+    }
+
+    fn within<T>(&mut self, level: Level, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+        self.levels.push(level);
+        let bound = bind(self);
+        self.levels.pop();
+        bound
+    }
+
+    fn query_here(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+        if query.with_ties || !query.grouping_sets.is_empty() || query.has_target_srfs() {
+            return Err(refused("such a clause"));
+        }
+        let mut plan = match &query.set_op {
+            Some(op) => self.set_operation(query, op)?,
+            None => self.from(query)?,
+        };
+        if let Some(filter) = &query.filter {
+            plan = plan.filter(self.condition(filter)?).map_err(from_datafusion)?;
+        }
+        if query.grouped {
+            plan = self.group(query, plan)?;
+        }
+        if let Some(having) = &query.having {
+            plan = plan.filter(self.condition(having)?).map_err(from_datafusion)?;
+        }
+        let plan = self.windows(query, plan)?;
+        let targets = query.targets.iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
+        let (mut plan, mut columns) = self.projected(plan, targets)?;
+        if query.distinct_on {
+            (plan, columns) = self.distinct_on(query, plan, columns)?;
+        } else if !query.distinct.is_empty() {
+            let is_key = |at| query.distinct.iter().any(|item| item.target == at);
+            (plan, columns) = self.distinct_with(plan, columns, is_key, Vec::new())?;
+        }
+        plan = self.sorted(query, plan, &columns)?;
+        let (skip, fetch) = (count(query.offset.as_ref())?, count(query.limit.as_ref())?);
+        if skip.is_some() || fetch.is_some() {
+            plan = plan.limit(skip.unwrap_or(0), fetch).map_err(from_datafusion)?;
+        }
+        let columns = Vec::from_iter(
+            query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column),
+        );
+        // What is sorted by and not shown goes; the order stays.
+        let plan = plan.project(columns.iter().map(|column| column.expr.clone())).map_err(from_datafusion)?;
+        Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
+    }
+
+    /// ORDER BY.
+    fn sorted(
+        &mut self,
+        query: &Query,
+        plan: LogicalPlanBuilder,
+        columns: &[ArrowEncoding],
+    ) -> SqlResult<LogicalPlanBuilder> {
+        if query.sort.is_empty() {
+            return Ok(plan);
+        }
+        let keys = query.sort.iter().map(|item| sort_key(item, &columns[item.target]));
+        let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
+        // The query around sees the order of a subquery, as that of PostgreSQL does.
+        match count(query.limit.as_ref())?.is_none() && self.level().in_from {
+            true => Ok(Ordered::plan(plan.build().map_err(from_datafusion)?).into()),
+            false => Ok(plan),
+        }
+    }
+}
+
+fn sort_key(item: &SortGroup, value: &ArrowEncoding) -> SqlResult<SortExpr> {
+    let descends = pg::tree::descends(item.operator).ok_or_else(|| refused("an order by this operator"))?;
+    Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
+}
+
+/// The number of a LIMIT or OFFSET; `None` for NULL and no clause.
+fn count(expr: Option<&Expr>) -> SqlResult<Option<usize>> {
+    match expr.map(Expr::as_const) {
+        None | Some(Some(Value::Null)) => Ok(None),
+        Some(value) => value
+            .and_then(|value| usize::try_from(value.as_i64()?).ok())
+            .map(Some)
+            .ok_or_else(|| refused("such a LIMIT")),
+    }
+}
+
+fn column(name: &str) -> Df {
+    Df::Column(Column::new_unqualified(name))
+}

@@ -1,0 +1,187 @@
+//! UNION, INTERSECT and EXCEPT; DISTINCT.
+
+use std::sync::Arc;
+
+use arrow::{
+    compute::SortOptions,
+    row::{RowConverter, SortField},
+};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType},
+};
+use datafusion::{
+    functions_aggregate::{
+        expr_fn::{max, min},
+        first_last::first_value,
+    },
+    logical_expr::{Expr as Df, ExprSchemable, LogicalPlanBuilder, lit},
+};
+use pg::tree::{Query, SetKind, SetOp, SetTree};
+
+use super::{
+    Binder, BoundQuery, column,
+    encoding::{ArrowEncoding, form_of, unified},
+    from_datafusion,
+    function::{self, Kernel},
+    group::group_key,
+    refused, sort_key,
+};
+
+impl Binder<'_> {
+    /// The rows of a set operation, which the targets read as the columns of the leftmost query.
+    pub(super) fn set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
+        let BoundQuery { plan, columns } = self.set(query, op)?;
+        let mut relations = vec![Vec::new(); query.relations.len()];
+        relations[op.left.leftmost()] = columns;
+        self.level().relations = relations;
+        Ok(LogicalPlanBuilder::from(plan))
+    }
+
+    fn part(&mut self, query: &Query, part: &SetTree) -> SqlResult<BoundQuery> {
+        match part {
+            SetTree::Op(op) => self.set(query, op),
+            SetTree::Leaf(at) => {
+                let subquery = query.relations[*at].subquery.as_ref().ok_or_else(|| refused("this set operation"))?;
+                self.query_in_from(subquery)
+            }
+        }
+    }
+
+    fn set(&mut self, query: &Query, op: &SetOp) -> SqlResult<BoundQuery> {
+        if op.work.is_some() {
+            return Err(refused("a recursive query"));
+        }
+        let (left, right) = (self.part(query, &op.left)?, self.part(query, &op.right)?);
+        let (mut lefts, mut rights) = (Vec::new(), Vec::new());
+        for ((a, b), (oid, _)) in
+            left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
+        {
+            // Both sides have the types of the outermost operation by now.
+            let (pair, _) = unified(vec![a.in_form(own(&a, *oid)?), b.in_form(own(&b, *oid)?)], *oid)?;
+            let mut pair = pair.into_iter();
+            lefts.extend(pair.next());
+            rights.extend(pair.next());
+        }
+        // One more column says which side a row is from.
+        let from = |side: bool| ArrowEncoding { expr: lit(side), form: PgType::Bool.plain() };
+        let names: Vec<String> = lefts.iter().map(|encoded| self.name_for(&encoded.expr)).collect();
+        let names = [names, vec![self.name("side")]].concat();
+        let forms: Vec<_> = lefts.iter().map(|encoded| encoded.form).collect();
+        let side = |plan, columns: Vec<ArrowEncoding>, right: bool| {
+            let named = columns.into_iter().chain([from(right)]).zip(&names);
+            LogicalPlanBuilder::from(plan)
+                .project(named.map(|(encoded, name)| encoded.expr.alias(name)))
+                .map_err(from_datafusion)
+        };
+        let (left, right) = (side(left.plan, lefts, false)?, side(right.plan, rights, true)?);
+        let rows = left.union(right.build().map_err(from_datafusion)?).map_err(from_datafusion)?;
+        let columns: Vec<ArrowEncoding> =
+            names.iter().zip(forms).map(|(name, form)| ArrowEncoding { expr: column(name), form }).collect();
+        let side = column(&names[columns.len()]);
+        let (plan, columns) = match (op.kind, op.all) {
+            (SetKind::Union, true) => self.projected(rows, columns)?,
+            (SetKind::Union, false) => self.distinct(rows, columns)?,
+            (_, true) => return Err(refused("INTERSECT ALL and EXCEPT ALL")),
+            (kind, false) => {
+                let (first, last) = (self.name("side"), self.name("side"));
+                // false is less than true.
+                let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
+                let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
+                let condition = match kind {
+                    SetKind::Except => datafusion::logical_expr::not(column(&last)),
+                    _ => column(&last).and(datafusion::logical_expr::not(column(&first))),
+                };
+                self.projected(rows.filter(condition).map_err(from_datafusion)?, columns)?
+            }
+        };
+        Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
+    }
+
+    /// DISTINCT ON without a sort: each row is packed behind its sort keys, and the least bytes of a group are its first row.
+    pub(super) fn distinct_on(
+        &mut self,
+        query: &Query,
+        plan: LogicalPlanBuilder,
+        columns: Vec<ArrowEncoding>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        let mut parts = Vec::new();
+        for item in query.sort.iter().filter(|item| query.distinct.iter().all(|key| key.target != item.target)) {
+            let key = sort_key(item, &columns[item.target])?;
+            parts.push((key.expr, SortOptions::new(!key.asc, key.nulls_first)));
+        }
+        let places = Vec::from_iter(columns.iter().map(|column| {
+            parts.iter().position(|(known, _)| *known == column.expr).unwrap_or_else(|| {
+                parts.push((column.expr.clone(), SortOptions::default()));
+                parts.len() - 1
+            })
+        }));
+        let fields = parts.iter().map(|(expr, options)| {
+            expr.get_type(plan.schema()).map(|found| SortField::new_with_options(found, *options))
+        });
+        let converter = Arc::new(
+            RowConverter::new(fields.collect::<Result<_, _>>().map_err(from_datafusion)?).map_err(from_datafusion)?,
+        );
+        let bytes = |expr| ArrowEncoding { expr, form: PgType::Bytea.plain() };
+        let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
+        let row = function::call("pack", Kernel::Pack(Arc::clone(&converter)), parts, PgType::Bytea.plain());
+        let (keys, first) =
+            (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
+        let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
+        let unpack = |(at, own): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at) {
+            // A condition on this column can move below the groups.
+            Some(key) if own.is_its_group_key() => keys[key].clone(),
+            _ => ArrowEncoding {
+                expr: function::call(
+                    "unpack",
+                    Kernel::Unpack(Arc::clone(&converter), places[at]),
+                    vec![bytes(column(&first))],
+                    own.form,
+                ),
+                form: own.form,
+            },
+        };
+        self.projected(plan, columns.iter().enumerate().map(unpack).collect())
+    }
+
+    /// One row of those that are equal in these columns.
+    pub(super) fn distinct(
+        &mut self,
+        plan: LogicalPlanBuilder,
+        columns: Vec<ArrowEncoding>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        self.distinct_with(plan, columns, |_| true, Vec::new())
+    }
+
+    /// The same by the columns at the positions that `is_key` accepts, with aggregates over the rows that are one.
+    pub(super) fn distinct_with(
+        &mut self,
+        plan: LogicalPlanBuilder,
+        columns: Vec<ArrowEncoding>,
+        is_key: impl Fn(usize) -> bool,
+        mut calls: Vec<Df>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        let (mut keys, mut out) = (Vec::new(), Vec::new());
+        for (at, encoded) in columns.into_iter().enumerate() {
+            let name = self.name_for(&encoded.expr);
+            if !is_key(at) {
+                calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
+            } else if encoded.is_its_group_key() {
+                keys.push(group_key(&encoded, &plan).alias(&name));
+            } else {
+                // Equal values may look different: the first of them stands for all.
+                let key = self.name("key");
+                keys.push(encoded.key()?.alias(key));
+                calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
+            }
+            out.push(ArrowEncoding { expr: column(&name), form: encoded.form });
+        }
+        Ok((plan.aggregate(keys, calls).map_err(from_datafusion)?, out))
+    }
+}
+
+/// The form of a column of a type that may be held as a fixed numeric.
+fn own(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
+    let plain = form_of(oid)?;
+    Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })
+}

@@ -1,0 +1,107 @@
+//! Subqueries in expressions: EXISTS, IN, ANY, and those that stand for a value.
+//!
+//! Where only TRUE counts, IN and ANY ask whether there is a row for which the test holds: DataFusion makes a join of that.
+
+use catalog::{error::SqlResult, types::PgType};
+use datafusion::{
+    common::Spans,
+    logical_expr::{
+        Expr as Df, LogicalPlan, LogicalPlanBuilder, Operator, Subquery,
+        expr::{Exists, InSubquery},
+    },
+};
+use pg::tree::{Expr, ExprKind, SubLink, SubLinkKind};
+
+use super::{Binder, BoundQuery, compare, encoding::ArrowEncoding, from_datafusion, group::group_key, refused};
+
+fn subquery(plan: LogicalPlan) -> Subquery {
+    let outer_ref_columns = plan.all_out_ref_exprs();
+    Subquery { subquery: plan.into(), outer_ref_columns, spans: Spans::new() }
+}
+
+fn exists(plan: LogicalPlan, negated: bool) -> Df {
+    Df::Exists(Exists::new(subquery(plan), negated))
+}
+
+impl Binder<'_> {
+    /// A subquery as a condition of which only TRUE counts; `None` for one that gives a value.
+    pub(super) fn included(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+        match link.kind {
+            SubLinkKind::Any => {
+                let (rows, test) = self.tested(link)?;
+                let rows = LogicalPlanBuilder::from(rows.plan).filter(test).and_then(LogicalPlanBuilder::build);
+                Ok(Some(exists(rows.map_err(from_datafusion)?, false)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// NOT of a subquery, the same way.
+    pub(super) fn excluded(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+        match link.kind {
+            SubLinkKind::Exists => Ok(Some(exists(self.query(&link.query)?.plan, true))),
+            SubLinkKind::Any => {
+                if let Some(condition) = self.not_in(link)? {
+                    return Ok(Some(condition));
+                }
+                // No row for which it holds or may hold.
+                let (rows, test) = self.tested(link)?;
+                let rows = LogicalPlanBuilder::from(rows.plan).filter(Df::IsNotFalse(Box::new(test)));
+                Ok(Some(exists(rows.and_then(LogicalPlanBuilder::build).map_err(from_datafusion)?, true)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// `x NOT IN (SELECT y …)`, for which DataFusion has a join that knows NULL.
+    fn not_in(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+        let Some(Expr { kind: ExprKind::Func(call), .. }) = &link.test else { return Ok(None) };
+        let (Some(Operator::Eq), [left, right]) = (compare::operator(call.oid), &call.args[..]) else {
+            return Ok(None);
+        };
+        if left.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubColumn(_)).then_some(())).is_some()
+            || right.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::Var(_)).then_some(())).is_some()
+        {
+            return Ok(None);
+        }
+        let left = self.scalar(left)?;
+        let BoundQuery { plan, columns } = self.query(&link.query)?;
+        let before = std::mem::replace(&mut self.sub, columns);
+        let right = self.scalar(right);
+        self.sub = before;
+        let Some((left, right)) = compare::equality_pair(&left, &right?) else { return Ok(None) };
+        let name = self.name_for(&right);
+        let plan = LogicalPlanBuilder::from(plan).project([right.alias(name)]).and_then(LogicalPlanBuilder::build);
+        let subquery = subquery(plan.map_err(from_datafusion)?);
+        Ok(Some(Df::InSubquery(InSubquery { expr: Box::new(left), subquery, negated: true })))
+    }
+
+    /// The subquery's rows and the test of each, which reads them and the query around.
+    fn tested(&mut self, link: &SubLink) -> SqlResult<(BoundQuery, Df)> {
+        let Some(test) = &link.test else { return Err(refused("a subquery without a test")) };
+        let source = self.query(&link.query)?;
+        let mut test = test.clone();
+        test.raise(1);
+        let before = std::mem::replace(&mut self.sub, source.columns.clone());
+        let test = self.within(super::Level::default(), |binder| binder.scalar(&test));
+        self.sub = before;
+        Ok((source, test?.expr))
+    }
+
+    /// A subquery as a value.
+    pub(super) fn subquery(&mut self, link: &SubLink) -> SqlResult<ArrowEncoding> {
+        let truth = |expr: Df| ArrowEncoding { expr, form: PgType::Bool.plain() };
+        match link.kind {
+            SubLinkKind::Exists => Ok(truth(exists(self.query(&link.query)?.plan, false))),
+            SubLinkKind::Expr => {
+                let source = self.query(&link.query)?;
+                let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
+                let form = value.form;
+                // The subquery may become a join, and its value a key of groups.
+                let value = ArrowEncoding { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
+                Ok(ArrowEncoding { expr: group_key(&value, &source.plan.into()), form })
+            }
+            _ => Err(refused("this subquery")),
+        }
+    }
+}

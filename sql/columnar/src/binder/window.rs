@@ -1,0 +1,218 @@
+//! Window functions.
+
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, PgType, numeric::MAX_PRECISION},
+};
+use datafusion::{
+    common::ScalarValue,
+    functions_aggregate::{
+        count::count_udaf,
+        min_max::{max_udaf, min_udaf},
+        sum::sum_udaf,
+    },
+    functions_window::{
+        cume_dist::cume_dist_udwf,
+        lead_lag::{lag_udwf, lead_udwf},
+        nth_value::{first_value_udwf, last_value_udwf, nth_value_udwf},
+        ntile::ntile_udwf,
+        rank::{dense_rank_udwf, percent_rank_udwf, rank_udwf},
+        row_number::row_number_udwf,
+    },
+    logical_expr::{
+        Expr as Df, LogicalPlanBuilder, SortExpr, WindowFrame, WindowFrameBound, WindowFrameUnits,
+        WindowFunctionDefinition, cast,
+        expr::{WindowFunction, WindowFunctionParams},
+        lit,
+    },
+};
+use pg::tree::{
+    Expr, ExprKind, FrameBound, FrameExclusion, FrameMode, Query, WindowClause, WindowFunc, {self},
+};
+
+use super::{
+    Binder, column,
+    encoding::{ArrowEncoding, data_type, fixed, form_of},
+    from_datafusion, refused,
+};
+use crate::kernel::Summand;
+
+impl Binder<'_> {
+    /// Adds the values of a query's window functions to its rows; 0A000 when one of them is none of DataFusion's.
+    pub(super) fn windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+        let mut calls: Vec<&Expr> = Vec::new();
+        for target in &query.targets {
+            target.expr.find(0, &mut |expr, depth| {
+                if depth == 0 && matches!(expr.kind, ExprKind::Window(_)) && !calls.iter().any(|known| known.same(expr))
+                {
+                    calls.push(expr);
+                }
+                None::<()>
+            });
+        }
+        let (mut made, mut done) = (Vec::new(), Vec::new());
+        for expr in calls {
+            let ExprKind::Window(call) = &expr.kind else { continue };
+            let clause = &query.windows[call.winref - 1];
+            let Some((value, form)) = self.window(query, clause, call, form_of(expr.ty)?)? else {
+                return Err(refused("this window function"));
+            };
+            let called = tree::function(call.oid).map_or("window", |known| known.name);
+            let (name, given) = (self.name(called), self.name(called));
+            made.push((value.alias(&given), given, name.clone(), form));
+            done.push((expr.clone(), ArrowEncoding { expr: column(&name), form }));
+        }
+        if made.is_empty() {
+            return Ok(plan);
+        }
+        let before: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
+        let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
+            made.into_iter().map(|(expr, given, name, form)| (expr, (given, name, form))).unzip();
+        // A step for each order: DataFusion takes one of several for that of the first.
+        let input = plan.build().map_err(from_datafusion)?;
+        let plan = LogicalPlanBuilder::from(LogicalPlanBuilder::window_plan(input, exprs).map_err(from_datafusion)?);
+        // DataFusion counts without a sign.
+        let typed = names.into_iter().map(|(given, name, form)| cast(column(&given), data_type(form)).alias(name));
+        let plan = plan.project(before.into_iter().chain(typed)).map_err(from_datafusion)?;
+        self.level().done.extend(done);
+        Ok(plan)
+    }
+
+    fn window(
+        &mut self,
+        query: &Query,
+        clause: &WindowClause,
+        call: &WindowFunc,
+        gives: ColumnType,
+    ) -> SqlResult<Option<(Df, ColumnType)>> {
+        let Some(window_frame) = frame(clause) else { return Ok(None) };
+        if call.filter.is_some() || !matches!(call.nulls, tree::NullTreatment::None | tree::NullTreatment::Respect) {
+            return Ok(None);
+        }
+        let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
+        let name = tree::function(call.oid).filter(|known| !known.asks).map_or("", |known| known.name);
+        // DataFusion counts from the end where PostgreSQL refuses.
+        if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
+            return Ok(None);
+        }
+        // A sum of floats that leave the frame again is not the sum of those that are in it.
+        let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
+        let Some((fun, args, form)) = definition(name, &arguments, gives, moves) else { return Ok(None) };
+        let partition_by = clause
+            .partition
+            .iter()
+            .map(|item| self.scalar(&query.targets[item.target].expr)?.key())
+            .collect::<SqlResult<_>>()?;
+        let mut order_by = Vec::with_capacity(clause.order.len());
+        for item in &clause.order {
+            let Some(descends) = tree::descends(item.operator) else { return Ok(None) };
+            let key = self.scalar(&query.targets[item.target].expr)?.key()?;
+            order_by.push(SortExpr::new(key, !descends, item.nulls_first));
+        }
+        let params = WindowFunctionParams {
+            args,
+            partition_by,
+            order_by,
+            window_frame,
+            filter: None,
+            null_treatment: None,
+            distinct: false,
+        };
+        Ok(Some((Df::WindowFunction(Box::new(WindowFunction { fun, params })), form)))
+    }
+}
+
+/// The frame, if DataFusion has it.
+fn frame(clause: &WindowClause) -> Option<WindowFrame> {
+    let frame = &clause.frame;
+    if frame.exclusion() != FrameExclusion::NoOthers {
+        return None;
+    }
+    let offset = |expr: &Option<Expr>| {
+        let offset = expr.as_ref()?.as_const()?.as_i64()?;
+        u64::try_from(offset).ok()
+    };
+    let unbounded = |preceding: bool| {
+        let none = ScalarValue::UInt64(None);
+        if preceding { WindowFrameBound::Preceding(none) } else { WindowFrameBound::Following(none) }
+    };
+    let bound = |bound: FrameBound, expr: &Option<Expr>| {
+        Some(match bound {
+            FrameBound::UnboundedPreceding => unbounded(true),
+            FrameBound::UnboundedFollowing => unbounded(false),
+            FrameBound::CurrentRow => WindowFrameBound::CurrentRow,
+            FrameBound::Preceding => WindowFrameBound::Preceding(ScalarValue::UInt64(Some(offset(expr)?))),
+            FrameBound::Following => WindowFrameBound::Following(ScalarValue::UInt64(Some(offset(expr)?))),
+        })
+    };
+    let has_offset = frame.start.is_some() || frame.end.is_some();
+    let units = match frame.mode() {
+        FrameMode::Rows => WindowFrameUnits::Rows,
+        FrameMode::Groups => return None,
+        FrameMode::Range if has_offset => return None,
+        // All rows are peers.
+        FrameMode::Range if clause.order.is_empty() => {
+            return Some(WindowFrame::new_bounds(WindowFrameUnits::Rows, unbounded(true), unbounded(false)));
+        }
+        FrameMode::Range => WindowFrameUnits::Range,
+    };
+    let (start, end) = (bound(frame.start_bound(), &frame.start)?, bound(frame.end_bound(), &frame.end)?);
+    Some(WindowFrame::new_bounds(units, start, end))
+}
+
+type Definition = (WindowFunctionDefinition, Vec<Df>, ColumnType);
+
+/// DataFusion's function of the same meaning, its arguments, and the form of its value.
+fn definition(name: &str, arguments: &[ArrowEncoding], gives: ColumnType, moves: bool) -> Option<Definition> {
+    let window = |function| WindowFunctionDefinition::WindowUDF(function);
+    let aggregate = |function| WindowFunctionDefinition::AggregateUDF(function);
+    let first = arguments.first();
+    let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..)) && !encoded.is_null();
+    let exprs = || arguments.iter().map(|encoded| encoded.expr.clone()).collect::<Vec<_>>();
+    Some(match (name, first) {
+        ("row_number", None) => (window(row_number_udwf()), Vec::new(), gives),
+        ("rank", None) => (window(rank_udwf()), Vec::new(), gives),
+        ("dense_rank", None) => (window(dense_rank_udwf()), Vec::new(), gives),
+        ("percent_rank", None) => (window(percent_rank_udwf()), Vec::new(), gives),
+        ("cume_dist", None) => (window(cume_dist_udwf()), Vec::new(), gives),
+        ("ntile", Some(count)) if is_constant(count) => {
+            (window(ntile_udwf()), vec![cast(count.expr.clone(), super::expr::COUNT)], gives)
+        }
+        ("lag" | "lead", Some(value)) if arguments.len() <= 2 && arguments[1..].iter().all(is_constant) => {
+            let offset =
+                arguments.get(1).map_or_else(|| lit(1_i64), |offset| cast(offset.expr.clone(), super::expr::COUNT));
+            let function = if name == "lag" { lag_udwf() } else { lead_udwf() };
+            let null = ScalarValue::try_from(&data_type(value.form)).ok()?;
+            (window(function), vec![value.expr.clone(), offset, Df::Literal(null, None)], value.form)
+        }
+        ("first_value", Some(value)) => (window(first_value_udwf()), exprs(), value.form),
+        ("last_value", Some(value)) => (window(last_value_udwf()), exprs(), value.form),
+        ("nth_value", Some(value)) if arguments.get(1).is_some_and(is_constant) => (
+            window(nth_value_udwf()),
+            vec![value.expr.clone(), cast(arguments[1].expr.clone(), super::expr::COUNT)],
+            value.form,
+        ),
+        ("count", None) => (aggregate(count_udaf()), vec![lit(1_i64)], gives),
+        ("count", Some(value)) => (aggregate(count_udaf()), vec![value.expr.clone()], gives),
+        ("min" | "max", Some(value)) if value.is_its_key() => {
+            (aggregate(if name == "min" { min_udaf() } else { max_udaf() }), exprs(), value.form)
+        }
+        ("sum", Some(value)) => match value.form.pg_type {
+            PgType::Int2 | PgType::Int4 => {
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), super::expr::COUNT)], gives)
+            }
+            PgType::Int8 => {
+                let digits = data_type(fixed(28, 0));
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, 0))
+            }
+            PgType::Numeric => {
+                let (_, scale) = value.form.precision_scale()?;
+                let digits = data_type(fixed(28.max(scale), scale));
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, scale))
+            }
+            PgType::Float8 if !moves => (aggregate(sum_udaf()), vec![Summand::function().call(exprs())], gives),
+            _ => return None,
+        },
+        _ => return None,
+    })
+}

@@ -1,0 +1,235 @@
+//! How many rows a plan gives, by the [statistics](table::statistics) of its tables.
+//!
+//! Conditions on one table run over the table's sample. Joins follow Selinger et al., "Access Path Selection" (1979): the side with fewer distinct values finds partners.
+
+use std::{collections::HashMap, sync::Arc};
+
+use arrow::{
+    array::{AsArray, RecordBatch, RecordBatchOptions},
+    compute::filter_record_batch,
+};
+use catalog::TableDescriptor;
+use datafusion::{
+    common::{Column, DFSchema},
+    datasource::source_as_provider,
+    logical_expr::{
+        Expr, Join, JoinType, LogicalPlan, Operator, TableScan, expr_rewriter::unnormalize_col,
+        utils::split_conjunction,
+    },
+};
+
+use table::{
+    codec::row::Stored,
+    read::rows::{RowShape, schema_of},
+    statistics::TableStatistics,
+};
+
+use crate::{
+    scan::{self, RegionTable},
+    state,
+};
+
+/// The share of rows that pass a condition of which nothing is known. PostgreSQL guesses the same for an inequality.
+const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
+/// Distinct values of a column without statistics that is not the primary key, as in PostgreSQL.
+const UNKNOWN_DISTINCT: f64 = 200.0;
+/// Rows of VALUES, of functions and of tables without statistics, as PostgreSQL guesses for a function.
+const UNKNOWN_ROWS: f64 = 1000.0;
+/// A scan of so many rows takes milliseconds even from column blocks.
+const MANY_ROWS: f64 = 100_000.0;
+
+/// Whether a node is a scan that reads many rows, by the table's statistics.
+pub fn scans_much(node: &LogicalPlan) -> bool {
+    let LogicalPlan::TableScan(scan) = node else { return false };
+    let bounds = scan::key_filters(scan);
+    scan.fetch.is_none() && Estimate::of_scan(scan, &bounds).is_some_and(|estimate| estimate.rows >= MANY_ROWS)
+}
+
+/// The size of a plan's result.
+#[derive(Clone, Debug, Default)]
+pub struct Estimate {
+    /// Rows.
+    pub rows: f64,
+    origins: HashMap<Column, Origin>,
+}
+
+/// A table's column, before any condition.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    distinct: f64,
+    table_rows: f64,
+}
+
+/// The share of a table's rows for which all conditions hold, above 0 and up to 1.
+pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&Expr]) -> f64 {
+    let is_read = |at: &usize| {
+        conditions
+            .iter()
+            .any(|condition| condition.column_refs().iter().any(|column| column.name == table.columns[*at].name))
+    };
+    let read = Vec::from_iter((0..table.columns.len()).filter(is_read));
+    let Some(mut passed) = sample(table, statistics, &read).filter(|sample| sample.num_rows() > 0) else {
+        return UNKNOWN_SHARE;
+    };
+    let (drawn, mut guessed, mut rarest) = (passed.num_rows() as f64, 1.0, 1.0_f64);
+    for condition in conditions {
+        let guess = share_of_equality(table, statistics, condition);
+        match filter(&passed, condition) {
+            Some(rest) => (passed, rarest) = (rest, rarest.min(guess.unwrap_or(1.0))),
+            None => guessed *= guess.unwrap_or(UNKNOWN_SHARE),
+        }
+    }
+    guessed * if passed.num_rows() > 0 { passed.num_rows() as f64 / drawn } else { rarest.min(0.5 / drawn) }
+}
+
+/// The columns of the sample at these positions. Each column is decoded once. `None` for a sample that does not decode.
+fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[usize]) -> Option<RecordBatch> {
+    let column = |at: &usize| {
+        let key = (table.columns[*at].id, table.columns[*at].column_type);
+        if let Some(known) = statistics.decoded.lock().get(&key) {
+            return Some(Arc::clone(known));
+        }
+        let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
+        statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, Stored::Lent(value))).ok()?;
+        let values = Arc::clone(builder.finish().ok()?.column(0));
+        statistics.decoded.lock().insert(key, Arc::clone(&values));
+        Some(values)
+    };
+    let columns = positions.iter().map(column).collect::<Option<_>>()?;
+    let options = RecordBatchOptions::new().with_row_count(Some(statistics.drawn));
+    RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
+}
+
+/// `None` for a condition that needs an outer query or fails. The user must not see errors about sampled rows.
+fn filter(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
+    let schema = DFSchema::try_from(rows.schema()).ok()?;
+    let test = state::physical_expr(unnormalize_col(condition.clone()), &schema).ok()?;
+    let holds = test.evaluate(rows).ok()?.into_array(rows.num_rows()).ok()?;
+    filter_record_batch(rows, holds.as_boolean_opt()?).ok()
+}
+
+fn share_of_equality(table: &TableDescriptor, statistics: &TableStatistics, condition: &Expr) -> Option<f64> {
+    let column =
+        only_column(condition).filter(|_| matches!(condition, Expr::BinaryExpr(test) if test.op == Operator::Eq))?;
+    let id = table.columns.iter().find(|known| known.name == column.name)?.id;
+    Some(1.0 / statistics.summary.columns.get(&id)?.distinct.max(1.0))
+}
+
+fn only_column(expr: &Expr) -> Option<&Column> {
+    Some(expr.column_refs()).filter(|columns| columns.len() == 1)?.into_iter().next()
+}
+
+impl Estimate {
+    /// `None` for a scan of an unknown kind.
+    pub fn of(plan: &LogicalPlan) -> Option<Estimate> {
+        Some(match plan {
+            LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &[])?,
+            LogicalPlan::Filter(filter) => match &*filter.input {
+                LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &split_conjunction(&filter.predicate))?,
+                input => Estimate::of(input)?.with_rows(|rows| rows * UNKNOWN_SHARE),
+            },
+            LogicalPlan::Projection(projection) => Estimate::of(&projection.input)?.renamed(plan, &projection.expr),
+            LogicalPlan::SubqueryAlias(alias) => Estimate::of(&alias.input)?
+                .renamed(plan, &Vec::from_iter(alias.input.schema().columns().into_iter().map(Expr::Column))),
+            LogicalPlan::Aggregate(aggregate) => {
+                let input = Estimate::of(&aggregate.input)?;
+                let groups: f64 = aggregate.group_expr.iter().map(|key| input.origin(key).distinct).product();
+                input.renamed(plan, &aggregate.group_expr).with_rows(|rows| rows.min(groups))
+            }
+            LogicalPlan::Limit(limit) => {
+                let fetch = plan.fetch().ok().flatten().unwrap_or(usize::MAX);
+                Estimate::of(&limit.input)?.with_rows(|rows| rows.min(fetch as f64))
+            }
+            LogicalPlan::Join(join) => Estimate::of_join(join)?,
+            LogicalPlan::Union(union) => {
+                let rows = union.inputs.iter().map(|input| Some(Estimate::of(input)?.rows)).sum::<Option<f64>>()?;
+                Estimate { rows, ..Estimate::default() }
+            }
+            _ => plan
+                .inputs()
+                .first()
+                .map_or(Some(Estimate { rows: 1.0, ..Estimate::default() }), |input| Estimate::of(input))?,
+        })
+    }
+
+    /// The rows of a scan that meet these conditions.
+    pub fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
+        let provider = source_as_provider(&scan.source).ok()?;
+        let Some(source) = provider.downcast_ref::<RegionTable>() else {
+            return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
+        };
+        let (table, statistics) = (source.descriptor(), source.statistics());
+        let table_rows = statistics.map_or(UNKNOWN_ROWS, |known| known.summary.rows.max(1) as f64);
+        let origin = |column: Column| {
+            let at = table.columns.iter().position(|known| known.name == column.name)?;
+            let distinct = match statistics.and_then(|known| known.summary.columns.get(&table.columns[at].id)) {
+                Some(known) => known.distinct.max(1.0),
+                None if table.key == [at] => table_rows,
+                None => UNKNOWN_DISTINCT.min(table_rows),
+            };
+            Some((column, Origin { distinct, table_rows }))
+        };
+        let all = Estimate {
+            rows: table_rows,
+            origins: scan.projected_schema.columns().into_iter().filter_map(origin).collect(),
+        };
+        Some(if conditions.is_empty() {
+            all
+        } else {
+            all.with_rows(|rows| rows * statistics.map_or(UNKNOWN_SHARE, |known| share(table, known, conditions)))
+        })
+    }
+
+    fn of_join(join: &Join) -> Option<Estimate> {
+        let (left, right) = (Estimate::of(&join.left)?, Estimate::of(&join.right)?);
+        let (of_left, of_right) = (left.rows, right.rows);
+        Some(left.joined(right, &join.on).with_rows(|pairs| match join.join_type {
+            JoinType::Inner => pairs,
+            JoinType::Left => pairs.max(of_left),
+            JoinType::Right => pairs.max(of_right),
+            JoinType::Full => pairs.max(of_left + of_right),
+            JoinType::LeftSemi => pairs.min(of_left),
+            JoinType::RightSemi => pairs.min(of_right),
+            JoinType::LeftAnti | JoinType::LeftMark => of_left,
+            JoinType::RightAnti | JoinType::RightMark => of_right,
+        }))
+    }
+
+    /// Rows of an inner join with `right` on these equalities.
+    pub fn join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
+        let (mut product, mut most, mut smallest_table) = (1.0, 1.0_f64, f64::INFINITY);
+        for (ours, theirs) in on.iter().map(|(ours, theirs)| (self.origin(ours), right.origin(theirs))) {
+            let distinct = ours.distinct.max(theirs.distinct);
+            (product, most) = (product * distinct, most.max(distinct));
+            smallest_table = smallest_table.min(ours.table_rows).min(theirs.table_rows);
+        }
+        // Several columns are mostly one foreign key, which has no more values than its parent has rows.
+        (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)
+    }
+
+    /// The estimate of that join.
+    pub fn joined(mut self, right: Estimate, on: &[(Expr, Expr)]) -> Estimate {
+        self.rows = self.join_rows(&right, on);
+        self.origins.extend(right.origins);
+        self
+    }
+
+    /// An unknown value counts as unique.
+    fn origin(&self, expr: &Expr) -> Origin {
+        only_column(expr)
+            .and_then(|column| self.origins.get(column))
+            .copied()
+            .unwrap_or(Origin { distinct: self.rows, table_rows: self.rows })
+    }
+
+    fn with_rows(self, rows: impl FnOnce(f64) -> f64) -> Estimate {
+        Estimate { rows: rows(self.rows).max(1.0), ..self }
+    }
+
+    /// The first columns of `plan` have the values of `exprs`.
+    fn renamed(self, plan: &LogicalPlan, exprs: &[Expr]) -> Estimate {
+        let origins =
+            plan.schema().columns().into_iter().zip(exprs).map(|(column, expr)| (column, self.origin(expr))).collect();
+        Estimate { rows: self.rows, origins }
+    }
+}

@@ -1,0 +1,84 @@
+//! The planner's estimates for the nodes of a physical plan, for EXPLAIN.
+//!
+//! [`Estimate`] knows logical plans. DataFusion keeps no link from a physical node to its logical node, and may swap the sides of a join.
+//! So a scan, filter, join or aggregate finds its estimate by its kind and the scans below it. Other nodes pass on what they get.
+
+use std::{collections::HashMap, sync::Arc};
+
+use datafusion::{datasource::source_as_provider, logical_expr::LogicalPlan, physical_plan::ExecutionPlan};
+
+use crate::{
+    estimate::Estimate,
+    scan::{RegionTable, exec::RegionScan, key_filters},
+};
+
+/// The kinds of nodes that have estimates of their own. A physical node has its kind in its name.
+const KINDS: [&str; 4] = ["Scan", "Filter", "Join", "Aggregate"];
+
+/// The ids of the tables below a node, ascending.
+type Below = Vec<u32>;
+
+/// The estimates of one plan. `None` where several nodes have the same kind and tables, and differ.
+#[derive(Clone, Debug, Default)]
+pub struct Estimates(HashMap<(&'static str, Below), Option<f64>>);
+
+impl Estimates {
+    /// For an optimised plan.
+    pub fn new(plan: &LogicalPlan) -> Self {
+        let mut estimates = Estimates::default();
+        estimates.add(plan);
+        estimates
+    }
+
+    fn add(&mut self, plan: &LogicalPlan) -> Below {
+        let mut below = Vec::from_iter(plan.inputs().into_iter().flat_map(|input| self.add(input)));
+        below.sort_unstable();
+        let kind = match plan {
+            LogicalPlan::TableScan(scan) => {
+                let provider = source_as_provider(&scan.source).ok();
+                let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
+                below.extend(table.map(|table| table.descriptor().id));
+                self.put("Range", &below, Estimate::of_scan(scan, &key_filters(scan)));
+                "Scan"
+            }
+            LogicalPlan::Filter(_) => "Filter",
+            LogicalPlan::Join(_) => "Join",
+            LogicalPlan::Aggregate(_) => "Aggregate",
+            _ => return below,
+        };
+        self.put(kind, &below, Estimate::of(plan));
+        below
+    }
+
+    fn put(&mut self, kind: &'static str, below: &Below, estimate: Option<Estimate>) {
+        let rows = estimate.map(|estimate| estimate.rows).filter(|_| !below.is_empty());
+        self.0
+            .entry((kind, below.clone()))
+            .and_modify(|known| *known = known.filter(|_| *known == rows))
+            .or_insert(rows);
+    }
+
+    /// The rows that a node is expected to give; of a scan, the rows that it reads.
+    pub fn of(&self, node: &Arc<dyn ExecutionPlan>) -> Option<f64> {
+        let is_range = node.downcast_ref::<RegionScan>().is_some_and(|scan| !scan.bounds().is_all());
+        let kind = if is_range { Some("Range") } else { KINDS.into_iter().find(|kind| node.name().contains(kind)) };
+        let rows = match (kind, &node.children()[..]) {
+            (Some(kind), _) => (*self.0.get(&(kind, tables_below(node)))?)?,
+            (None, all @ [_, _, ..]) if node.name() == "UnionExec" => {
+                all.iter().map(|child| self.of(child)).sum::<Option<f64>>()?
+            }
+            (None, [scan]) if scan.downcast_ref().is_some_and(RegionScan::aggregates) => {
+                (*self.0.get(&("Aggregate", tables_below(node)))?)?
+            }
+            (None, children) => self.of(children.first()?)?,
+        };
+        Some(node.fetch().map_or(rows, |fetch| rows.min(fetch as f64)))
+    }
+}
+
+fn tables_below(node: &Arc<dyn ExecutionPlan>) -> Below {
+    let own = node.downcast_ref::<RegionScan>().map(|scan| scan.table().id);
+    let mut all = Vec::from_iter(node.children().into_iter().flat_map(tables_below).chain(own));
+    all.sort_unstable();
+    all
+}

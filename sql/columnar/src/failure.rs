@@ -1,0 +1,60 @@
+//! Errors between DataFusion and SQL. Our own functions fail with a [`SqlError`], which comes out of DataFusion unchanged.
+
+use std::error::Error;
+
+use arrow::error::ArrowError;
+use catalog::error::{SqlError, SqlState};
+use datafusion::common::DataFusionError;
+
+/// Lets our functions fail inside DataFusion.
+pub fn external(error: SqlError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}
+
+/// The first cause of an error that has a SQLSTATE; XX000 without one.
+pub fn from_datafusion(error: impl Into<DataFusionError>) -> SqlError {
+    let error = error.into();
+    let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |cause| (*cause).source());
+    causes.find_map(translate).unwrap_or_else(|| SqlError::internal(error.strip_backtrace()))
+}
+
+fn translate(cause: &(dyn Error + 'static)) -> Option<SqlError> {
+    if cause.is::<std::io::Error>() {
+        let error = SqlError::new(SqlState::DISK_FULL, "a temporary file of the query could not be written");
+        return Some(error.with_detail(cause.to_string()));
+    }
+    match (cause.downcast_ref(), cause.downcast_ref()) {
+        (Some(DataFusionError::ResourcesExhausted(detail)), _) => {
+            Some(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(detail.clone()))
+        }
+        (Some(DataFusionError::NotImplemented(what)), _) => Some(SqlError::unsupported(what.clone())),
+        (_, Some(ArrowError::DivideByZero)) => Some(SqlError::division_by_zero()),
+        (_, Some(ArrowError::ArithmeticOverflow(_))) => Some(SqlError::out_of_range("value")),
+        _ => cause.downcast_ref::<SqlError>().cloned(),
+    }
+}
+
+/// 0A000 for a value that Arrow's decimals cannot hold. PostgreSQL has no such limit.
+pub fn too_wide() -> SqlError {
+    SqlError::unsupported("a numeric of more than 38 digits, over columns,")
+}
+
+/// Whether the row plan may succeed where a run has failed so. Besides the engine's limits these are the errors of expressions,
+/// because batches also hold rows that PostgreSQL would never compute.
+pub fn is_of_engine(error: &SqlError) -> bool {
+    ["0A", "21", "22", "53200", "XX000"].iter().any(|start| error.sqlstate.0.starts_with(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_found_in_any_wrapping() {
+        let inner = ArrowError::ExternalError(Box::new(external(SqlError::canceled())));
+        let error = from_datafusion(DataFusionError::Shared(Arc::new(DataFusionError::from(inner).context("a join"))));
+        assert_eq!((&error, is_of_engine(&error)), (&SqlError::canceled(), false));
+    }
+}

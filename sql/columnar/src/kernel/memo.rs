@@ -1,0 +1,125 @@
+//! Computes a function of one column once for each class of rows that must give the same value.
+//!
+//! `date_trunc('month', …)` has one value for all times of a local month, and a function of an enum one for each label. The value
+//! itself still comes from PostgreSQL's function, with its rules for time zones and its errors.
+
+use std::hash::Hash;
+
+use arrow::{
+    array::{ArrayRef, AsArray, UInt32Array},
+    compute::take,
+    datatypes::{DataType, Date32Type, TimestampMicrosecondType},
+};
+use catalog::error::SqlResult;
+use datafusion::common::HashMap;
+
+use crate::failure::from_datafusion;
+
+const DAY_SECONDS: i64 = 86_400;
+
+/// What decides a function's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoKey {
+    /// The bytes of an opaque value.
+    Bytes,
+    /// The local time in units of so many seconds, and the offset from UTC.
+    Seconds(i64),
+    /// The local year and month.
+    Month,
+}
+
+impl MemoKey {
+    /// For a function of the local date.
+    pub const DAY: MemoKey = MemoKey::Seconds(DAY_SECONDS);
+
+    /// For a unit of `date_trunc` or a field of `extract`, in lower case.
+    pub fn of_unit(unit: &str) -> Option<Self> {
+        Some(match unit {
+            "minute" => MemoKey::Seconds(60),
+            "hour" => MemoKey::Seconds(3600),
+            "day" | "week" | "dow" | "isodow" | "doy" | "isoyear" => MemoKey::DAY,
+            "month" | "quarter" | "year" | "decade" | "century" => MemoKey::Month,
+            _ => return None,
+        })
+    }
+
+    /// The values of `function` for a column of opaque values, dates or timestamps. `zone` is the session's.
+    pub fn apply(
+        self,
+        column: &ArrayRef,
+        zone: &pg::Zone,
+        function: impl FnOnce(ArrayRef) -> SqlResult<ArrayRef>,
+    ) -> SqlResult<ArrayRef> {
+        let (first_rows, class_of_row) = match column.data_type() {
+            DataType::Binary => classify(column.as_binary::<i32>().iter()),
+            DataType::Date32 => classify(column.as_primitive::<Date32Type>().iter().map(|days| match days? {
+                infinite @ (i32::MIN | i32::MAX) => Some(Err(infinite)),
+                days => Some(Ok(self.period(i64::from(days) * DAY_SECONDS))),
+            })),
+            DataType::Timestamp(_, has_zone) => {
+                let has_offsets = has_zone.is_some() && *zone != pg::Zone::utc();
+                classify(column.as_primitive::<TimestampMicrosecondType>().iter().map(|micros| match micros? {
+                    infinite @ (i64::MIN | i64::MAX) => Some(Err(infinite)),
+                    micros => {
+                        let seconds = micros.div_euclid(1_000_000);
+                        let offset = if has_offsets { zone.offset_at(seconds) } else { 0 };
+                        Some(Ok((self.period(seconds + i64::from(offset)), offset)))
+                    }
+                }))
+            }
+            _ => return function(column.clone()),
+        };
+        let values = function(take(column, &first_rows, None).map_err(from_datafusion)?)?;
+        take(&values, &class_of_row, None).map_err(from_datafusion)
+    }
+
+    /// The number of the period of a local time, in seconds since 1970.
+    fn period(self, seconds: i64) -> i64 {
+        match self {
+            MemoKey::Bytes => seconds,
+            MemoKey::Seconds(unit) => seconds.div_euclid(unit),
+            MemoKey::Month => month(seconds.div_euclid(DAY_SECONDS)),
+        }
+    }
+}
+
+/// Months since March of the year 0, of days since 1970 (Neri and Schneider, "Euclidean Affine Functions", 2022).
+fn month(days: i64) -> i64 {
+    let quarter_days = 4 * (days + 719_468) + 3;
+    let (century, in_century) = (quarter_days.div_euclid(146_097), quarter_days.rem_euclid(146_097) | 3);
+    let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
+    12 * year + (5 * day_of_year + 2) / 153
+}
+
+/// The first row with each key, and for each row the position of its key among those.
+fn classify<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
+    let (mut known, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
+    let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {
+        Some((before, class)) if before == key => class,
+        _ => {
+            let class = *known.entry(key).or_insert_with(|| {
+                first_rows.push(row);
+                first_rows.len() as u32 - 1
+            });
+            last = Some((key, class));
+            class
+        }
+    }));
+    (first_rows.into(), classes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::temporal_conversions::date32_to_datetime;
+    use chrono::Datelike;
+
+    use super::*;
+
+    #[test]
+    fn months_are_those_of_the_calendar() {
+        for days in (-800_000..-700_000).chain(-30_000..60_000) {
+            let date = date32_to_datetime(days).unwrap();
+            assert_eq!(month(days.into()), 12 * i64::from(date.year()) + i64::from(date.month()) - 3, "{date}");
+        }
+    }
+}

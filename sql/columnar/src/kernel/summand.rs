@@ -1,0 +1,55 @@
+//! The argument of `sum` and `avg` of double precision.
+//!
+//! DataFusion's sums overflow to infinity, where PostgreSQL reports 22003. Over columns, a sum takes only values that can't overflow it.
+
+use arrow::{
+    array::AsArray,
+    datatypes::{DataType, Float64Type},
+};
+use catalog::error::SqlError;
+use datafusion::{
+    common::Result,
+    logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility},
+};
+
+use crate::failure::external;
+
+/// PostgreSQL's `avg` also adds up squares. Below this magnitude they fit for 10^9 rows.
+const LIMIT: f64 = 1e144;
+
+/// Returns its argument. 0A000 for a finite value of magnitude 1e144 or more, and for −0, which DataFusion's sums turn into 0.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct Summand(Signature);
+
+impl Summand {
+    /// The function.
+    pub fn function() -> ScalarUDF {
+        ScalarUDF::new_from_impl(Summand(Signature::exact(vec![DataType::Float64], Volatility::Immutable)))
+    }
+}
+
+impl ScalarUDFImpl for Summand {
+    fn name(&self) -> &str {
+        "summand"
+    }
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+    fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Float64)
+    }
+    fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let column = arguments.args[0].to_array(1)?;
+        let column = column.as_primitive::<Float64Type>();
+        let is_unfit =
+            |value: f64| (LIMIT..f64::INFINITY).contains(&value.abs()) | (value.to_bits() == (-0.0_f64).to_bits());
+        // The first pass has no branches, and also reads the slots of NULLs.
+        if column.values().iter().fold(false, |found, value| found | is_unfit(*value))
+            && column.iter().flatten().any(is_unfit)
+        {
+            let error = SqlError::unsupported("a sum of such floats, over columns,");
+            return Err(external(error));
+        }
+        Ok(arguments.args[0].clone())
+    }
+}

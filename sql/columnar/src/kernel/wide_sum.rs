@@ -1,0 +1,65 @@
+//! `sum` of numerics whose scale differs from row to row, which a column holds in PostgreSQL's binary form.
+//!
+//! The values are added as 256-bit decimals of one large scale. The sum then gets the greatest scale of its values, as in PostgreSQL.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{Array, ArrayRef, BinaryArray, Decimal256Array, Int16Array},
+    datatypes::{DataType, i256},
+};
+use catalog::{error::SqlResult, types::PgType};
+use pg::Value;
+use table::read::arrow_values::column_of;
+
+use crate::failure::too_wide;
+
+/// The binary form has digits of this base.
+const BASE: i256 = i256::from_i128(10_000);
+/// So many of them fit on each side of the point. That leaves room for the sum of 10^12 values.
+const GROUPS: i16 = 8;
+const SCALE: i16 = 4 * GROUPS;
+/// The sign of a negative number in the binary form. Any other but 0 is NaN or an infinity.
+const NEGATIVE: i16 = 0x4000;
+
+/// The type of [`decimals`].
+pub const DECIMAL: DataType = DataType::Decimal256(2 * SCALE as u8, SCALE as i8);
+
+/// The count of digits, the weight, the sign, the scale, and then the digits.
+fn words(bytes: &[u8]) -> impl Iterator<Item = i16> {
+    bytes.as_chunks().0.iter().map(|word| i16::from_be_bytes(*word))
+}
+
+/// The values as decimals. 0A000 for one that does not fit.
+pub fn decimals(numerics: &BinaryArray) -> SqlResult<ArrayRef> {
+    let powers: [i256; 2 * GROUPS as usize] = std::array::from_fn(|exponent| BASE.wrapping_pow(exponent as u32));
+    let decimal = |bytes: &[u8]| {
+        let mut words = words(bytes);
+        let (count @ 0.., weight @ ..GROUPS, sign @ (0 | NEGATIVE), 0..=SCALE) =
+            (words.next()?, words.next()?, words.next()?, words.next()?)
+        else {
+            return None;
+        };
+        let unit = powers.get(usize::try_from((weight + 1 + GROUPS).checked_sub(count)?).ok()?)?;
+        let digits = words.fold(i256::ZERO, |high, digit| high.wrapping_mul(BASE).wrapping_add(digit.into()));
+        Some(if sign == NEGATIVE { digits.wrapping_neg() } else { digits }.wrapping_mul(*unit))
+    };
+    let each = numerics.iter().map(|cell| cell.map(|bytes| decimal(bytes).ok_or_else(too_wide)).transpose());
+    Ok(Arc::new(each.collect::<SqlResult<Decimal256Array>>()?.with_data_type(DECIMAL)))
+}
+
+/// The number of digits that each value shows behind the point.
+pub fn scales(numerics: &BinaryArray) -> ArrayRef {
+    Arc::new(numerics.iter().map(|cell| words(cell?).nth(3)).collect::<Int16Array>())
+}
+
+/// Sums of [`decimals`] as numerics of these scales.
+pub fn numerics(sums: &Decimal256Array, scales: &Int16Array) -> SqlResult<ArrayRef> {
+    let facts = pg::Facts::default();
+    let each = scales.iter().enumerate().map(|(row, scale)| {
+        let Some(scale) = scale.filter(|_| sums.is_valid(row)) else { return Ok(Value::Null) };
+        let digits = sums.value_as_string(row);
+        Ok(pg::io::input(pg::oid::NUMERIC, -1, &digits[..digits.len() - usize::from(SCALE.abs_diff(scale))], &facts)?)
+    });
+    column_of([each.collect()], PgType::Numeric.plain())
+}

@@ -1,0 +1,89 @@
+//! DataFusion's memory, taken from the pool that the executor's operators use too.
+
+use std::fmt;
+
+use datafusion::{
+    common::{DataFusionError, Result},
+    execution::memory_pool::{FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation},
+};
+use table::spill::SpillSpace;
+
+/// The memory of one run.
+#[derive(Debug)]
+pub struct SharedPool {
+    /// Divides it among the run's operators.
+    shares: FairSpillPool,
+    space: SpillSpace,
+}
+
+impl SharedPool {
+    /// A run takes at most three quarters of the space, so that other statements still sort in memory.
+    pub fn new(space: SpillSpace) -> Self {
+        SharedPool { shares: FairSpillPool::new(space.limit() / 4 * 3), space }
+    }
+}
+
+impl fmt::Display for SharedPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.shares)
+    }
+}
+
+impl MemoryPool for SharedPool {
+    fn name(&self) -> &str {
+        "shared"
+    }
+
+    fn register(&self, consumer: &MemoryConsumer) {
+        self.shares.register(consumer);
+    }
+
+    fn unregister(&self, consumer: &MemoryConsumer) {
+        self.shares.unregister(consumer);
+    }
+
+    fn grow(&self, reservation: &MemoryReservation, bytes: usize) {
+        self.shares.grow(reservation, bytes);
+        self.space.grow(bytes);
+    }
+
+    fn shrink(&self, reservation: &MemoryReservation, bytes: usize) {
+        self.shares.shrink(reservation, bytes);
+        self.space.shrink(bytes);
+    }
+
+    fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
+        self.shares.try_grow(reservation, bytes)?;
+        if self.space.try_grow(bytes) {
+            return Ok(());
+        }
+        self.shares.shrink(reservation, bytes);
+        Err(DataFusionError::ResourcesExhausted("other statements hold the memory".to_owned()))
+    }
+
+    fn reserved(&self) -> usize {
+        self.shares.reserved()
+    }
+
+    fn memory_limit(&self) -> MemoryLimit {
+        self.shares.memory_limit()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn each_side_lacks_what_the_other_holds() {
+        let space = SpillSpace::in_memory(1600);
+        let pool: Arc<dyn MemoryPool> = Arc::new(SharedPool::new(space.clone()));
+        let (join, mut sort) = (MemoryConsumer::new("join").register(&pool), space.reservation());
+        assert!(join.try_grow(1000).is_ok() && !sort.try_resize(900));
+        join.free();
+        assert!(sort.try_resize(900) && join.try_grow(1000).is_err());
+        assert_eq!(pool.reserved(), 0);
+    }
+}

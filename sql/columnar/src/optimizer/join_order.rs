@@ -1,0 +1,191 @@
+//! The order of joins, by estimated rows. DataFusion joins in the order of the text, and builds each hash table of the left input.
+//!
+//! Inner joins are ordered greedily (Fegaras, "A New Heuristic for Optimizing Large Queries", 1998): the pair with the smallest result is joined first.
+//! Every join gets its smaller input on the left.
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::{
+        Column, DFSchema, NullEquality, Result,
+        tree_node::{Transformed, TreeNode},
+    },
+    logical_expr::{
+        Expr, Join, JoinConstraint, JoinType, LogicalPlan, Projection,
+        utils::{conjunction, split_conjunction},
+    },
+};
+
+use crate::estimate::Estimate;
+
+/// Inputs that are ordered together at most. The time for ordering grows with the third power of their number.
+const MOST_INPUTS: usize = 20;
+
+/// Inner joins taken apart.
+#[derive(Default)]
+struct Graph {
+    inputs: Vec<LogicalPlan>,
+    equalities: Vec<(Expr, Expr)>,
+    others: Vec<Expr>,
+}
+
+/// Orders the joins of an optimised plan. The result has the same columns and rows.
+pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let mut graph = Graph::default();
+    graph.add(&plan);
+    if (2..=MOST_INPUTS).contains(&graph.inputs.len())
+        && let Some(ordered) = graph.join(plan.schema().columns())?
+    {
+        return Ok(Transformed::yes(ordered));
+    }
+    plan.map_subqueries(order)?
+        .transform_data(|plan| plan.map_children(order))?
+        .transform_data(smaller_left)?
+        .map_data(merged)
+}
+
+/// Two projections as one, where the lower one only picks columns. Each projection costs the physical planner as much as a join.
+fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
+    if let LogicalPlan::Projection(upper) = &plan
+        && let LogicalPlan::Projection(lower) = &*upper.input
+        && lower.expr.iter().all(|expr| matches!(expr, Expr::Column(_)))
+    {
+        return Projection::try_new_with_schema(
+            upper.expr.clone(),
+            Arc::clone(&lower.input),
+            Arc::clone(&upper.schema),
+        )
+        .map(LogicalPlan::Projection);
+    }
+    Ok(plan)
+}
+
+/// For joins that cannot move: outer joins, semi-joins and anti-joins.
+fn smaller_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let LogicalPlan::Join(join) = &plan else { return Ok(Transformed::no(plan)) };
+    let Some((left, right)) = Estimate::of(&join.left).zip(Estimate::of(&join.right)) else {
+        return Ok(Transformed::no(plan));
+    };
+    if left.rows <= right.rows
+        || join.on.is_empty()
+        || join.null_aware
+        || matches!(join.join_type, JoinType::LeftMark | JoinType::RightMark)
+    {
+        return Ok(Transformed::yes(plan));
+    }
+    let Join { left, right, on, filter, join_type, null_equality, .. } = join.clone();
+    let on = on.into_iter().map(|(left, right)| (right, left)).collect();
+    let swapped = Join::try_new(right, left, on, filter, join_type.swap(), JoinConstraint::On, null_equality, false)?;
+    project(LogicalPlan::Join(swapped), plan.schema().columns()).map(Transformed::yes)
+}
+
+fn project(plan: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
+    if plan.schema().columns() == columns {
+        return Ok(plan);
+    }
+    merged(LogicalPlan::Projection(Projection::try_new(
+        columns.into_iter().map(Expr::Column).collect(),
+        Arc::new(plan),
+    )?))
+}
+
+fn reads_only(expr: &Expr, schemas: &[&DFSchema]) -> bool {
+    expr.column_refs().into_iter().all(|column| schemas.iter().any(|schema| schema.has_column(column)))
+}
+
+fn can_move(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Join(join) => {
+            join.join_type == JoinType::Inner && join.null_equality == NullEquality::NullEqualsNothing
+        }
+        LogicalPlan::Projection(projection) => {
+            projection.expr.iter().all(|expr| matches!(expr, Expr::Column(_))) && can_move(&projection.input)
+        }
+        _ => false,
+    }
+}
+
+impl Graph {
+    fn add(&mut self, plan: &LogicalPlan) {
+        if !can_move(plan) {
+            return self.inputs.push(plan.clone());
+        }
+        if let LogicalPlan::Join(join) = plan {
+            self.equalities.extend(join.on.iter().cloned());
+            self.others.extend(join.filter.iter().flat_map(split_conjunction).cloned());
+        }
+        plan.inputs().into_iter().for_each(|input| self.add(input));
+    }
+
+    /// An equality as a key of the join of `left` and `right`.
+    fn key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
+        let fits = |(ours, theirs): &(&Expr, &Expr)| {
+            reads_only(ours, &[left.schema()]) && reads_only(theirs, &[right.schema()])
+        };
+        [(one, other), (other, one)].into_iter().find(fits).map(|(ours, theirs)| (ours.clone(), theirs.clone()))
+    }
+
+    fn keys(&self, left: &LogicalPlan, right: &LogicalPlan) -> Vec<(Expr, Expr)> {
+        self.equalities.iter().filter_map(|equality| Graph::key(equality, left, right)).collect()
+    }
+
+    /// `None` where two inputs have a column of one name.
+    fn join(mut self, output: Vec<Column>) -> Result<Option<LogicalPlan>> {
+        let inputs = std::mem::take(&mut self.inputs);
+        let are_apart = inputs.iter().try_fold(DFSchema::empty(), |all, input| all.join(input.schema())).is_ok();
+        let Some(estimates) = inputs.iter().map(Estimate::of).collect::<Option<Vec<_>>>().filter(|_| are_apart) else {
+            return Ok(None);
+        };
+        let mut parts = inputs
+            .into_iter()
+            .zip(estimates)
+            .map(|(input, estimate)| Ok((order(input)?.data, estimate)))
+            .collect::<Result<Vec<_>>>()?;
+        while let Some((later, earlier)) = self.best_pair(&parts) {
+            let mut pair = [parts.remove(later), parts.remove(earlier)];
+            pair.sort_by(|one, other| one.1.rows.total_cmp(&other.1.rows));
+            let [(left, of_left), (right, of_right)] = pair;
+            let estimate = of_left.joined(of_right, &self.keys(&left, &right));
+            parts.push((self.join_two(left, right, &output)?, estimate));
+        }
+        let is_whole = self.equalities.is_empty() && self.others.is_empty();
+        parts.pop().filter(|_| is_whole).map(|(plan, _)| project(plan, output)).transpose()
+    }
+
+    /// Cross joins come last.
+    fn best_pair(&self, parts: &[(LogicalPlan, Estimate)]) -> Option<(usize, usize)> {
+        (0..parts.len()).flat_map(|later| (0..later).map(move |earlier| (later, earlier))).min_by_key(
+            |(later, earlier)| {
+                let ((one, of_one), (other, of_other)) = (&parts[*later], &parts[*earlier]);
+                let on = self.keys(one, other);
+                (on.is_empty(), of_one.join_rows(of_other, &on) as u64)
+            },
+        )
+    }
+
+    /// Joins on all conditions that the two inputs can decide, and keeps the columns that are still needed.
+    fn join_two(&mut self, left: LogicalPlan, right: LogicalPlan, output: &[Column]) -> Result<LogicalPlan> {
+        let (on, both) = (self.keys(&left, &right), [&**left.schema(), right.schema()]);
+        self.equalities.retain(|equality| Graph::key(equality, &left, &right).is_none());
+        let mixed = self.equalities.extract_if(.., |(one, other)| reads_only(one, &both) && reads_only(other, &both));
+        let filter = conjunction(
+            mixed
+                .map(|(one, other)| one.eq(other))
+                .chain(self.others.extract_if(.., |condition| reads_only(condition, &both))),
+        );
+        let join = Join::try_new(
+            left.into(),
+            right.into(),
+            on,
+            filter,
+            JoinType::Inner,
+            JoinConstraint::On,
+            NullEquality::NullEqualsNothing,
+            false,
+        )?;
+        let later = self.equalities.iter().flat_map(|(one, other)| [one, other]).chain(&self.others);
+        let needed = Vec::from_iter(later.flat_map(Expr::column_refs).chain(output).map(|column| &column.name));
+        let kept = join.schema.columns().into_iter().filter(|column| needed.contains(&&column.name)).collect();
+        project(LogicalPlan::Join(join), kept)
+    }
+}

@@ -1,0 +1,80 @@
+//! From the binder's plan to operators: DataFusion's rules, then the order of joins, short circuits, and the stores' fragments.
+
+mod join_order;
+mod short_circuit;
+mod subqueries;
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::{Result, tree_node::TreeNode},
+    logical_expr::{Expr, JoinType, LogicalPlan},
+    physical_plan::ExecutionPlan,
+    physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner},
+};
+
+pub use self::subqueries::check_subqueries;
+use crate::{binder::may_fail, estimate, ordered::OrderedPlanner, scan::fragment, state::STATES};
+
+/// Passes of the logical optimizer at most: DataFusion's default.
+const PASSES: usize = 3;
+
+/// A logical plan that any number of runs can use.
+#[derive(Debug)]
+pub struct OptimizedPlan {
+    /// Its top node.
+    pub plan: LogicalPlan,
+    /// Each join has its smaller input on the left.
+    has_join_order: bool,
+}
+
+impl OptimizedPlan {
+    /// Optimises a plan of the binder.
+    pub fn new(mut plan: LogicalPlan) -> Result<Self> {
+        for _ in 0..PASSES {
+            plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
+            if !plan.exists(|node| Ok(may_improve(node)))? {
+                break;
+            }
+        }
+        let ordered = join_order::order(plan)?;
+        Ok(OptimizedPlan { plan: ordered.data, has_join_order: ordered.transformed })
+    }
+
+    /// The operators of one run.
+    pub async fn physical(&self) -> Result<Arc<dyn ExecutionPlan>> {
+        let state = if self.has_join_order { &STATES.ordered } else { &STATES.state };
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner)]);
+        let guarded = short_circuit::rewrite(&self.plan)?;
+        fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(&self.plan), state).await?)
+    }
+
+    /// Whether a scan reads many rows, by the statistics.
+    pub fn scans_much(&self) -> bool {
+        self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
+    }
+
+    /// No row can make a run give up: no operator holds rows, no expression fails, and no column is a decimal, which lacks NaN.
+    pub fn is_infallible(&self) -> bool {
+        let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
+        let is_fallible = |node: &LogicalPlan| {
+            use LogicalPlan::{Filter, Limit, Projection, TableScan, Union};
+            Ok(!matches!(node, Filter(_) | Limit(_) | Projection(_) | TableScan(_) | Union(_))
+                || node.schema().fields().iter().any(|field| field.data_type().is_decimal())
+                || node.expressions().iter().any(|expr| may_fail(expr) || expr.exists(is_subquery).unwrap_or(true)))
+        };
+        !self.plan.exists(is_fallible).unwrap_or(true)
+    }
+}
+
+/// Whether another pass of the optimizer may find something at this node. After one pass most plans have their filters at the scans and only equi-joins.
+fn may_improve(node: &LogicalPlan) -> bool {
+    match node {
+        LogicalPlan::TableScan(_) | LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => {
+            false
+        }
+        LogicalPlan::Filter(filter) => !matches!(*filter.input, LogicalPlan::TableScan(_)),
+        LogicalPlan::Join(join) => join.on.is_empty() || join.filter.is_some() || join.join_type != JoinType::Inner,
+        _ => true,
+    }
+}

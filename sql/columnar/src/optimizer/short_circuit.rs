@@ -1,0 +1,114 @@
+//! Short-circuit evaluation of AND and OR. PURE.
+//!
+//! PostgreSQL stops at the first operand that decides a row, so `g <> 0 AND 10 / g > 2` never divides by zero.
+//! DataFusion computes both operands for a whole batch, unless few rows are undecided (`findings/datafusion_short_circuit.sh`).
+//! This pass lets an operand that may fail see only the undecided rows:
+//!
+//! ```text
+//!   WHERE a AND b        Filter b over Filter a
+//!   a OR b               CASE a WHEN true THEN true WHEN false THEN b ELSE b OR NULL END
+//! ```
+//!
+//! The pass runs after the optimizer, which needs the plain operators to move conditions.
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::{
+        Result, ScalarValue,
+        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    },
+    logical_expr::{
+        BinaryExpr, Expr, Filter, LogicalPlan, Operator, binary_expr, case,
+        expr_rewriter::NamePreserver,
+        lit,
+        utils::{conjunction, split_conjunction_owned},
+    },
+};
+
+use crate::binder::may_fail;
+
+/// Nodes of both operands at most. CASE has the right one twice, so nested operands would grow without a bound. Larger ones stay eager.
+const MOST_NODES: usize = 4096;
+
+/// The plan with short-circuit evaluation. `None` for a plan that needs no change.
+pub fn rewrite(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    let stop = |found| Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
+    let search = plan.apply_with_subqueries(|node| {
+        node.apply_expressions(|expr| stop(expr.exists(|expr| Ok(needs_guard(expr)))?))
+    })?;
+    if search != TreeNodeRecursion::Stop {
+        return Ok(None);
+    }
+    Ok(Some(plan.clone().transform_up_with_subqueries(|node| of_node(node).map(Transformed::yes))?.data))
+}
+
+fn needs_guard(expr: &Expr) -> bool {
+    matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::And | Operator::Or, right, .. }) if may_fail(right))
+}
+
+fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
+    let node = match node {
+        // A scan's filters only choose its key ranges.
+        LogicalPlan::TableScan(_) => return Ok(node),
+        LogicalPlan::Filter(filter) => {
+            let above = |input, step| Filter::try_new(of_expr(step)?.data, Arc::new(input)).map(LogicalPlan::Filter);
+            return steps(filter.predicate).into_iter().try_fold(Arc::unwrap_or_clone(filter.input), above);
+        }
+        LogicalPlan::Join(mut join) => {
+            // A condition that is NULL ends the row's test, as in WHERE.
+            let both = |before: Expr, step| before.is_true().and(step);
+            join.filter = join.filter.and_then(|filter| steps(filter).into_iter().reduce(both));
+            LogicalPlan::Join(join)
+        }
+        other => other,
+    };
+    let names = NamePreserver::new(&node);
+    let guarded = node.map_expressions(|expr| {
+        let name = names.save(&expr);
+        Ok(of_expr(expr)?.update_data(|expr| name.restore(expr)))
+    })?;
+    if guarded.transformed { guarded.data.recompute_schema() } else { Ok(guarded.data) }
+}
+
+/// A condition, cut before each conjunct that may fail.
+fn steps(condition: Expr) -> Vec<Expr> {
+    let conjuncts = split_conjunction_owned(condition);
+    conjuncts.chunk_by(|_, next| !may_fail(next)).filter_map(|step| conjunction(step.to_vec())).collect()
+}
+
+fn of_expr(expr: Expr) -> Result<Transformed<Expr>> {
+    expr.transform_up(|expr| match (needs_guard(&expr), expr) {
+        (true, Expr::BinaryExpr(BinaryExpr { left, op, right })) if nodes(&left) + nodes(&right) <= MOST_NODES => {
+            let deciding = op == Operator::Or;
+            let after_null = binary_expr(*right.clone(), op, lit(ScalarValue::Boolean(None)));
+            let mut branches = case(*left).when(lit(deciding), lit(deciding)).when(lit(!deciding), *right);
+            branches.otherwise(after_null).map(Transformed::yes)
+        }
+        (_, other) => Ok(Transformed::no(other)),
+    })
+}
+
+fn nodes(expr: &Expr) -> usize {
+    let mut count = 0;
+    let _ = expr.apply(|_| {
+        count += 1;
+        Ok(TreeNodeRecursion::Continue)
+    });
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::logical_expr::col;
+
+    use super::*;
+    use crate::kernel::Arithmetic;
+
+    #[test]
+    fn nested_operands_grow_within_a_bound() {
+        let quotient = Arithmetic::function(Operator::Divide).call(vec![lit(10), col("g")]);
+        let nested = (0..20).fold(quotient.gt(lit(2)), |inner, _| col("a").or(col("b").and(inner)));
+        assert!((MOST_NODES..3 * MOST_NODES).contains(&nodes(&of_expr(nested).unwrap().data)));
+    }
+}

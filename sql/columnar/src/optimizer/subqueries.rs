@@ -1,0 +1,68 @@
+//! Which subqueries DataFusion runs rightly: scalar ones without outer columns, and those that it makes a join of.
+
+use std::collections::BTreeMap;
+
+use catalog::error::{SqlError, SqlResult};
+use datafusion::{
+    common::{
+        Column, Result,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
+    logical_expr::{Expr, LogicalPlan, logical_plan::check_subquery_expr, utils::merge_schema},
+    optimizer::decorrelate::PullUpCorrelatedExpr,
+};
+
+use crate::failure::{external, from_datafusion};
+
+/// 0A000 for a plan with a subquery that would have to run for each row.
+pub fn check_subqueries(plan: &LogicalPlan) -> SqlResult<()> {
+    let checked = plan.apply_with_subqueries(|node| {
+        node.apply_expressions(|expr| match expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
+            true => Err(external(SqlError::unsupported("a subquery that is no join, over columns,"))),
+            false => Ok(TreeNodeRecursion::Continue),
+        })
+    });
+    checked.map(drop).map_err(from_datafusion)
+}
+
+fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
+    let (subquery, mut pull_up) = match expr {
+        Expr::ScalarSubquery(scalar) if !scalar.outer_ref_columns.is_empty() => {
+            (scalar, PullUpCorrelatedExpr::new().with_need_handle_count_bug(true))
+        }
+        Expr::Exists(exists) => (&exists.subquery, PullUpCorrelatedExpr::new().with_exists_sub_query(true)),
+        Expr::InSubquery(list) => (&list.subquery, PullUpCorrelatedExpr::new()),
+        _ => return Ok(true),
+    };
+    let (plan, is_scalar, row) =
+        (&*subquery.subquery, matches!(expr, Expr::ScalarSubquery(_)), merge_schema(&node.inputs()));
+    let is_of_row = |outer: &Expr| matches!(outer, Expr::OuterReferenceColumn(_, column) if row.has_column(column));
+    let output = if is_scalar { Vec::new() } else { plan.schema().columns() };
+    Ok((matches!(node, LogicalPlan::Filter(_)) || (is_scalar && matches!(node, LogicalPlan::Projection(_))))
+        && subquery.outer_ref_columns.iter().all(is_of_row)
+        && check_subquery_expr(node, plan, expr).is_ok()
+        && !filters_aggregate_by_outer(plan, is_scalar)?
+        && plan.clone().rewrite(&mut pull_up).is_ok()
+        && pull_up.can_pull_up
+        && names_differ(pull_up.correlated_subquery_cols_map.values().flatten().chain(&output)))
+}
+
+/// A condition over an aggregate's row names an outer column. Where that fails, DataFusion 56 gives the count of no rows instead of NULL.
+/// EXISTS and IN over groups have no such row.
+fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<bool> {
+    let may_be_wrong = |node: &LogicalPlan| {
+        let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };
+        Ok(aggregate.group_expr.is_empty() || is_scalar)
+    };
+    plan.exists(|node| match node {
+        LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => filter.input.exists(may_be_wrong),
+        _ => Ok(false),
+    })
+}
+
+/// Whether no two of the columns have one name. DataFusion 56 joins a subquery's rows under one table name: of `a.x = b.x + c.x`
+/// with b and c in the subquery it makes `a.x = subquery.x + subquery.x`.
+fn names_differ<'a>(columns: impl Iterator<Item = &'a Column>) -> bool {
+    let mut known: BTreeMap<&str, &Column> = BTreeMap::new();
+    columns.into_iter().all(|column| *known.entry(&column.name).or_insert(column) == column)
+}

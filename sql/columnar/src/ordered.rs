@@ -1,0 +1,91 @@
+//! ORDER BY of a subquery in FROM or WITH, which the query around it sees: `SELECT id FROM (SELECT id FROM t ORDER BY a) x LIMIT 1`,
+//! `SELECT string_agg(s, ',') FROM (… ORDER BY s) x`.
+//!
+//! SQL does not promise that order, PostgreSQL keeps it, and applications live by it. DataFusion drops a sort that no operator
+//! above it asks for; this node asks.
+
+use std::{cmp::Ordering, collections::HashSet, fmt, sync::Arc};
+
+use async_trait::async_trait;
+use datafusion::{
+    catalog::Session,
+    common::{DFSchemaRef, Result},
+    logical_expr::{
+        Expr, Extension, LogicalPlan, UserDefinedLogicalNode, UserDefinedLogicalNodeCore,
+        physical_planning_context::PhysicalPlanningContext,
+    },
+    physical_expr::Distribution,
+    physical_optimizer::output_requirements::OutputRequirementExec,
+    physical_plan::{ExecutionPlan, ExecutionPlanProperties},
+    physical_planner::{ExtensionPlanner, PhysicalPlanner},
+};
+
+/// The rows of a sorted plan, in their order.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Ordered {
+    input: LogicalPlan,
+}
+
+impl Ordered {
+    /// A sorted plan whose order the query around it sees.
+    pub fn plan(input: LogicalPlan) -> LogicalPlan {
+        LogicalPlan::Extension(Extension { node: Arc::new(Ordered { input }) })
+    }
+}
+
+impl PartialOrd for Ordered {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        self.input.partial_cmp(&other.input)
+    }
+}
+
+impl UserDefinedLogicalNodeCore for Ordered {
+    fn name(&self) -> &str {
+        "Ordered"
+    }
+    fn inputs(&self) -> Vec<&LogicalPlan> {
+        vec![&self.input]
+    }
+    fn schema(&self) -> &DFSchemaRef {
+        self.input.schema()
+    }
+    fn expressions(&self) -> Vec<Expr> {
+        Vec::new()
+    }
+    fn prevent_predicate_push_down_columns(&self) -> HashSet<String> {
+        HashSet::new()
+    }
+    fn supports_limit_pushdown(&self) -> bool {
+        true
+    }
+    fn fmt_for_explain(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(f, "Ordered")
+    }
+    fn with_exprs_and_inputs(&self, _exprs: Vec<Expr>, mut inputs: Vec<LogicalPlan>) -> Result<Self> {
+        Ok(Ordered { input: inputs.swap_remove(0) })
+    }
+    fn necessary_children_exprs(&self, output: &[usize]) -> Option<Vec<Vec<usize>>> {
+        Some(vec![output.to_vec()])
+    }
+}
+
+/// Has the physical optimizer keep the sort under [`Ordered`]; nothing of the node is left when the plan runs.
+pub struct OrderedPlanner;
+
+#[async_trait]
+impl ExtensionPlanner for OrderedPlanner {
+    async fn plan_extension(
+        &self,
+        _planner: &dyn PhysicalPlanner,
+        node: &dyn UserDefinedLogicalNode,
+        _logical_inputs: &[&LogicalPlan],
+        physical_inputs: &[Arc<dyn ExecutionPlan>],
+        _session: &dyn Session,
+        _context: &PhysicalPlanningContext,
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let (true, [input]) = (node.as_any().is::<Ordered>(), physical_inputs) else { return Ok(None) };
+        let order = input.output_ordering().cloned().map(Into::into);
+        let asking = OutputRequirementExec::new(Arc::clone(input), order, Distribution::SinglePartition, None);
+        Ok(Some(Arc::new(asking)))
+    }
+}

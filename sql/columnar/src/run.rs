@@ -1,0 +1,175 @@
+//! One run of a physical plan.
+//!
+//! The row plan can take over only while no row has left the engine. So a plan that may meet a limit of the engine runs to its end
+//! first, into a spool that spills. That also returns its hash tables to the pool before a slow client reads. Other plans stream.
+
+use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
+
+use arrow::array::RecordBatch;
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::ColumnType,
+};
+use datafusion::{
+    execution::{SendableRecordBatchStream, TaskContext},
+    physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStream},
+};
+use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use planner::plan::{ColumnarOperator, ColumnarRun};
+use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
+use tokio::runtime::Handle;
+
+use crate::{
+    explain,
+    failure::{from_datafusion, is_of_engine},
+    optimizer::OptimizedPlan,
+    scan::store::{from_ipc, to_ipc},
+};
+
+/// The planner has expected far less than this. The row plan streams such a result without filling the disk.
+const MAX_SPOOL_BYTES: u64 = 1 << 30;
+
+/// A physical plan with all that it needs to run once.
+pub struct Run {
+    logical: Arc<OptimizedPlan>,
+    physical: Arc<dyn ExecutionPlan>,
+    column_types: Vec<ColumnType>,
+    task: Arc<TaskContext>,
+    threads: Handle,
+    has_started: bool,
+    spool: Spool,
+    /// The batches after those of the spool.
+    stream: Option<SendableRecordBatchStream>,
+}
+
+impl Run {
+    /// All operators will run on `threads`, one batch ahead of the reader.
+    pub fn new(
+        logical: Arc<OptimizedPlan>,
+        physical: Arc<dyn ExecutionPlan>,
+        column_types: Vec<ColumnType>,
+        task: TaskContext,
+        threads: Handle,
+        space: &SpillSpace,
+    ) -> Self {
+        let (task, spool) = (Arc::new(task), Spool::new(space));
+        Run { logical, physical, column_types, task, threads, has_started: false, spool, stream: None }
+    }
+
+    fn spawn(&self) -> SendableRecordBatchStream {
+        let mut builder = RecordBatchReceiverStream::builder(self.physical.schema(), 1);
+        let (sender, plan, task) = (builder.tx(), Arc::clone(&self.physical), Arc::clone(&self.task));
+        let forward = async move {
+            let mut batches = execute_stream(plan, task)?;
+            while let Some(batch) = batches.try_next().await?
+                && sender.send(Ok(batch)).await.is_ok()
+            {}
+            Ok(())
+        };
+        builder.spawn_on(forward, &self.threads);
+        builder.build()
+    }
+
+    async fn fill_spool(&mut self) -> SqlResult<()> {
+        let (mut stream, streams) = (self.spawn(), self.logical.is_infallible());
+        self.has_started = true;
+        while let Some(batch) = stream.try_next().await.map_err(from_datafusion)? {
+            self.spool.push(batch)?;
+            if streams {
+                self.stream = Some(stream);
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ColumnarRun for Run {
+    fn column_types(&self) -> &[ColumnType] {
+        &self.column_types
+    }
+
+    fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async {
+            let outcome = AssertUnwindSafe(self.fill_spool()).catch_unwind().await;
+            match outcome.unwrap_or_else(|_| Err(SqlError::internal("an operator of DataFusion has panicked"))) {
+                Err(error) if is_of_engine(&error) => {
+                    tracing::debug!(%error, "the columnar engine gives a block up");
+                    Ok(false)
+                }
+                other => other.map(|()| true),
+            }
+        })
+    }
+
+    fn next_batch(&mut self) -> BoxFuture<'_, SqlResult<Option<RecordBatch>>> {
+        Box::pin(async {
+            match (self.spool.pop()?, &mut self.stream) {
+                (None, Some(stream)) => stream.try_next().await.map_err(from_datafusion),
+                (batch, _) => Ok(batch),
+            }
+        })
+    }
+
+    fn explain(&self) -> ColumnarOperator {
+        explain::operators(&self.logical.plan, &self.physical, self.has_started)
+    }
+}
+
+/// A queue of batches. Once the pool has refused one, all later ones go to a file.
+struct Spool {
+    in_memory: VecDeque<(RecordBatch, usize)>,
+    bytes: usize,
+    reservation: Reservation,
+    on_disk: RecordStore,
+    position: RecordCursor,
+}
+
+impl Spool {
+    fn new(space: &SpillSpace) -> Self {
+        let (reservation, on_disk) = (space.reservation(), RecordStore::on_disk(space));
+        Spool { in_memory: VecDeque::new(), bytes: 0, reservation, on_disk, position: RecordCursor::default() }
+    }
+
+    fn push(&mut self, batch: RecordBatch) -> SqlResult<()> {
+        if self.on_disk.spilled_bytes() > MAX_SPOOL_BYTES {
+            return Err(SqlError::unsupported("so large a result, over columns,"));
+        }
+        // Aggregates and sorts give slices of one large batch, whose buffers must count only once.
+        let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
+        let bytes = size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>().map_err(from_datafusion)?;
+        if !self.on_disk.is_empty() || !self.reservation.try_resize(self.bytes + bytes) {
+            return self.on_disk.push(&to_ipc(&batch).map_err(from_datafusion)?);
+        }
+        self.bytes += bytes;
+        self.in_memory.push_back((batch, bytes));
+        Ok(())
+    }
+
+    fn pop(&mut self) -> SqlResult<Option<RecordBatch>> {
+        let Some((batch, bytes)) = self.in_memory.pop_front() else {
+            return self.on_disk.read(&mut self.position)?.map(from_ipc).transpose().map_err(from_datafusion);
+        };
+        self.bytes -= bytes;
+        self.reservation.try_resize(self.bytes);
+        Ok(Some(batch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, Int64Array};
+
+    use super::*;
+
+    #[test]
+    fn a_spool_keeps_the_order_across_memory_and_disk() {
+        let batch = |rows: i64| {
+            RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(0..rows)) as ArrayRef)]).unwrap()
+        };
+        let (batches, mut spool) = ([3, 5000, 2].map(batch), Spool::new(&SpillSpace::in_memory(16_000)));
+        batches.iter().for_each(|batch| spool.push(batch.clone()).unwrap());
+        assert_eq!(spool.on_disk.len(), 2);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| spool.pop().unwrap())), batches);
+    }
+}

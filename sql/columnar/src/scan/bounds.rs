@@ -1,0 +1,349 @@
+//! Which keys a statement's conditions leave: from `WHERE` to points and ranges of keys.
+//!
+//! ```text
+//!   key (a, b, c)     a = 1 AND b IN (2, 3) AND c > 4     fixed: [a = 1], [b = 2 | b = 3]; range: c > 4
+//!                     a = 1 AND c > 4                     fixed: [a = 1]               (c's condition can't bound keys)
+//! ```
+//!
+//! [`analyse`] works on logical expressions when a statement is planned; the values are expressions without columns
+//! that are computed when the plan runs ([`Compiled::spans`]). The conditions are checked again on the rows, so
+//! what is not understood here costs time, never a wrong result.
+
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, RecordBatch, RecordBatchOptions},
+    datatypes::{DataType, Schema},
+};
+use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult},
+    types::{Datum, PgType, arrow as mapping},
+};
+use datafusion::{
+    catalog::Session,
+    common::{
+        DFSchema, Result,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
+    logical_expr::{BinaryExpr, Expr, Operator, expr::InList},
+    physical_expr::PhysicalExpr,
+};
+use proto::KeyRange;
+
+use table::{
+    codec::KeyForm,
+    read::bounds::{Fitted, Spans, prefix_end, range},
+};
+
+use crate::failure::{external, from_datafusion};
+
+/// Most points or ranges that IN lists may multiply to; beyond, the last list bounds nothing.
+const MAX_SPANS: usize = 1024;
+
+/// One side of a range.
+#[derive(Clone, Debug)]
+pub struct Bound<E> {
+    /// The value.
+    pub value: E,
+    /// Keys with this very value belong to the range.
+    pub inclusive: bool,
+}
+
+/// What the conditions say about a table's key. `E` is a logical or a compiled expression.
+#[derive(Clone, Debug)]
+pub struct KeyBounds<E> {
+    /// For the first columns of the key: the values it may have, one or several.
+    pub fixed: Vec<Vec<E>>,
+    /// For the next column: from where.
+    pub lower: Option<Bound<E>>,
+    /// For the next column: to where.
+    pub upper: Option<Bound<E>>,
+}
+
+impl<E> KeyBounds<E> {
+    /// No condition bounds the key: the whole table is read.
+    pub fn is_empty(&self) -> bool {
+        self.fixed.is_empty() && self.lower.is_none() && self.upper.is_none()
+    }
+
+    /// The same bounds over other expressions.
+    pub fn map<F>(&self, mut f: impl FnMut(&E) -> Result<F>) -> Result<KeyBounds<F>> {
+        let fixed = self.fixed.iter().map(|values| values.iter().map(&mut f).collect()).collect::<Result<_>>()?;
+        let mut bound = |bound: &Option<Bound<E>>| {
+            bound.as_ref().map(|b| Ok(Bound { value: f(&b.value)?, inclusive: b.inclusive })).transpose()
+        };
+        let (lower, upper): (Result<_>, Result<_>) = (bound(&self.lower), bound(&self.upper));
+        Ok(KeyBounds { fixed, lower: lower?, upper: upper? })
+    }
+}
+
+/// The condition compares the column with something that has no columns.
+pub fn bounds_column(filter: &Expr, column: &str) -> bool {
+    alternatives(filter, column).is_some() || ranges(filter, column).is_some()
+}
+
+/// Finds the bounds of a key in `filters`, which all hold.
+pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> KeyBounds<Expr> {
+    let conjuncts: Vec<&Expr> = filters.iter().flat_map(datafusion::logical_expr::utils::split_conjunction).collect();
+    let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
+    let mut spans = 1;
+    for (at, _) in form.columns() {
+        // Its keys have another order than its values.
+        if table.columns[*at].column_type.is_opaque() {
+            break;
+        }
+        let name = &table.columns[*at].name;
+        let fixed = conjuncts
+            .iter()
+            .filter_map(|filter| alternatives(filter, name))
+            .min_by_key(Vec::len)
+            .filter(|values| values.len() * spans <= MAX_SPANS);
+        if let Some(values) = fixed {
+            spans *= values.len();
+            bounds.fixed.push(values);
+            continue;
+        }
+        for (lower, bound) in conjuncts.iter().flat_map(|filter| ranges(filter, name)) {
+            let side = if lower { &mut bounds.lower } else { &mut bounds.upper };
+            side.get_or_insert(bound);
+        }
+        break;
+    }
+    bounds
+}
+
+/// `column = value`, `column IN (…)`, or an OR of these over one column: the values.
+pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
+    match filter {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+            if is_key_column(left, column) && is_constant(right) {
+                Some(vec![right.as_ref().clone()])
+            } else if is_key_column(right, column) && is_constant(left) {
+                Some(vec![left.as_ref().clone()])
+            } else {
+                None
+            }
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
+            let mut values = alternatives(left, column)?;
+            values.extend(alternatives(right, column)?);
+            Some(values)
+        }
+        Expr::InList(InList { expr, list, negated: false }) => {
+            (is_key_column(expr, column) && list.iter().all(is_constant)).then(|| list.clone())
+        }
+        _ => None,
+    }
+}
+
+/// `column < value` and the like: (is a lower bound, the bound).
+pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
+    let (op, value) = if is_key_column(left, column) && is_constant(right) {
+        (*op, right)
+    } else if is_key_column(right, column) && is_constant(left) {
+        (op.swap()?, left)
+    } else {
+        return None;
+    };
+    let (lower, inclusive) = match op {
+        Operator::Gt => (true, false),
+        Operator::GtEq => (true, true),
+        Operator::Lt => (false, false),
+        Operator::LtEq => (false, true),
+        _ => return None,
+    };
+    Some((lower, Bound { value: value.as_ref().clone(), inclusive }))
+}
+
+/// The column itself, or the column as a wider integer, which orders the same.
+fn is_key_column(expr: &Expr, column: &str) -> bool {
+    match expr {
+        Expr::Column(found) => found.name == column,
+        Expr::Cast(cast) => {
+            matches!(cast.field.data_type(), DataType::Int32 | DataType::Int64) && is_key_column(&cast.expr, column)
+        }
+        _ => false,
+    }
+}
+
+/// Can be computed once per run: no columns, no subqueries, the same value for every row.
+fn is_constant(expr: &Expr) -> bool {
+    let mut constant = true;
+    let walked = expr.apply(|node| {
+        constant &= !matches!(
+            node,
+            Expr::Column(_)
+                | Expr::OuterReferenceColumn(..)
+                | Expr::ScalarSubquery(_)
+                | Expr::InSubquery(_)
+                | Expr::Exists(_)
+                | Expr::AggregateFunction(_)
+                | Expr::WindowFunction(_)
+        );
+        Ok(if constant { TreeNodeRecursion::Continue } else { TreeNodeRecursion::Stop })
+    });
+    walked.is_ok() && constant
+}
+
+/// Bounds whose values are compiled.
+#[derive(Clone, Debug)]
+pub struct Compiled {
+    bounds: KeyBounds<Arc<dyn PhysicalExpr>>,
+    form: Arc<KeyForm>,
+    points: bool,
+}
+
+impl Compiled {
+    /// No condition narrows the keys.
+    pub fn is_all(&self) -> bool {
+        let bounds = self.bounds();
+        bounds.fixed.is_empty() && bounds.lower.is_none() && bounds.upper.is_none()
+    }
+
+    /// The bounds of the primary key in `filters`, which all hold.
+    pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
+        let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
+        let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
+        Ok(Compiled { points: bounds.fixed.len() == form.columns().len(), bounds, form })
+    }
+
+    /// Every column of the key is fixed.
+    pub fn is_points(&self) -> bool {
+        self.points
+    }
+
+    /// The bounds, for EXPLAIN.
+    pub fn bounds(&self) -> &KeyBounds<Arc<dyn PhysicalExpr>> {
+        &self.bounds
+    }
+
+    /// The keys for the values of this run.
+    pub fn spans(&self) -> Result<Spans> {
+        self.compute().map_err(external)
+    }
+
+    fn compute(&self) -> SqlResult<Spans> {
+        let mut prefixes: Vec<Vec<Datum>> = vec![Vec::new()];
+        for (values, (_, column)) in self.bounds.fixed.iter().zip(self.form.columns()) {
+            let mut next = Vec::with_capacity(prefixes.len() * values.len());
+            for value in values {
+                let Fitted::Value(datum) = fit(evaluate(value)?, column.pg_type)? else { continue };
+                for prefix in &prefixes {
+                    next.push(prefix.iter().cloned().chain([datum.clone()]).collect());
+                }
+            }
+            prefixes = next;
+        }
+        let keys = prefixes.iter().map(|prefix| self.form.key_of(prefix)).collect::<SqlResult<BTreeSet<Bytes>>>()?;
+        if self.points {
+            return Ok(Spans::Points(keys.into_iter().collect()));
+        }
+        if self.bounds.is_empty() {
+            return Ok(Spans::Ranges(vec![self.form.range()]));
+        }
+        let Some((_, column)) = self.form.columns().get(self.bounds.fixed.len()) else {
+            let whole = |key: Bytes| KeyRange::new(key.clone(), prefix_end(&key));
+            return Ok(Spans::Ranges(keys.into_iter().map(whole).collect()));
+        };
+        let side = |bound: &Option<Bound<Arc<dyn PhysicalExpr>>>| -> SqlResult<Option<(Fitted, bool)>> {
+            let Some(bound) = bound else { return Ok(None) };
+            Ok(Some((fit(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
+        };
+        let (lower, upper) = (side(&self.bounds.lower)?, side(&self.bounds.upper)?);
+        let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column)).collect();
+        Ok(Spans::Ranges(ranges))
+    }
+}
+
+/// The bounds of a scan with the expressions they come from: ` key: a = $1, b > 5`.
+pub fn fmt_bounds(table: &TableDescriptor, compiled: &Compiled, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let bounds = compiled.bounds();
+    let name = |at: usize| table.columns[compiled.form.position(at)].name.as_str();
+    let mut parts = Vec::new();
+    for (at, values) in bounds.fixed.iter().enumerate() {
+        parts.push(match values.as_slice() {
+            [value] => format!("{} = {value}", name(at)),
+            values => {
+                let shown: Vec<String> = values.iter().map(ToString::to_string).collect();
+                format!("{} IN ({})", name(at), shown.join(", "))
+            }
+        });
+    }
+    for (bound, strict, loose) in [(&bounds.lower, ">", ">="), (&bounds.upper, "<", "<=")] {
+        if let Some(bound) = bound {
+            let sign = if bound.inclusive { loose } else { strict };
+            parts.push(format!("{} {sign} {}", name(bounds.fixed.len()), bound.value));
+        }
+    }
+    if parts.is_empty() { write!(f, " key: all") } else { write!(f, " key: {}", parts.join(", ")) }
+}
+
+/// The condition compares a column of the primary key with something that has no columns.
+pub fn mentions_key(filter: &Expr, table: &TableDescriptor) -> bool {
+    table.key.iter().any(|at| bounds_column(filter, &table.columns[*at].name))
+}
+
+/// Computes an expression without columns.
+pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
+    mapping::datum_at(&one_value(expr)?, 0)
+}
+
+/// The same, as an array of one value.
+pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
+    let options = RecordBatchOptions::new().with_row_count(Some(1));
+    let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options)
+        .map_err(|error| SqlError::internal(error.to_string()))?;
+    expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(from_datafusion)
+}
+
+/// `datum` as a value of a key column; only integers may be of another type.
+fn fit(datum: Datum, pg_type: PgType) -> SqlResult<Fitted> {
+    if datum.is_null() {
+        return Ok(Fitted::Nothing);
+    }
+    let limits = match pg_type {
+        PgType::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
+        PgType::Int4 => (i64::from(i32::MIN), i64::from(i32::MAX)),
+        _ => (i64::MIN, i64::MAX),
+    };
+    Ok(match (pg_type, datum.as_i64()) {
+        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value > limits.1 => Fitted::Above,
+        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value < limits.0 => Fitted::Below,
+        (PgType::Int2, Some(value)) => Fitted::Value(Datum::Int2(value as i16)),
+        (PgType::Int4, Some(value)) => Fitted::Value(Datum::Int4(value as i32)),
+        (PgType::Int8, Some(value)) => Fitted::Value(Datum::Int8(value)),
+        (PgType::Bpchar, _) => match datum {
+            Datum::Text(text) => Fitted::Value(Datum::text(text.as_str().trim_end_matches(' '))),
+            other => return Err(mismatch(&other, pg_type)),
+        },
+        (pg_type, _) if datum.pg_type() == pg_type || (pg_type.is_text() && matches!(datum, Datum::Text(_))) => {
+            Fitted::Value(datum)
+        }
+        (pg_type, _) if pg_type.is_oid() && matches!(datum, Datum::Oid(_)) => Fitted::Value(datum),
+        _ => return Err(mismatch(&datum, pg_type)),
+    })
+}
+
+/// The type rules of comparisons make both sides one type, so this is a fault of ours.
+fn mismatch(datum: &Datum, pg_type: PgType) -> SqlError {
+    SqlError::internal(format!(
+        "a key of type {} is compared with a {}",
+        pg_type.sql_name(),
+        datum.pg_type().sql_name()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_beyond_the_columns_type_bound_nothing_or_everything() {
+        assert_eq!(fit(Datum::Int8(1 << 40), PgType::Int4).unwrap(), Fitted::Above);
+        assert_eq!(fit(Datum::Int8(-(1 << 40)), PgType::Int4).unwrap(), Fitted::Below);
+        assert_eq!(fit(Datum::Null, PgType::Int4).unwrap(), Fitted::Nothing);
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds the fragments of a physical plan. PURE.
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::{
+        Result,
+        tree_node::{Transformed, TreeNode},
+    },
+    physical_expr::{PhysicalExpr, expressions::Column, split_conjunction, utils::collect_columns},
+    physical_plan::{
+        ExecutionPlan,
+        aggregates::{AggregateExec, AggregateMode, GroupClusteringMode},
+        filter::FilterExec,
+        projection::ProjectionExec,
+        sorts::sort::SortExec,
+    },
+};
+use prost::Message;
+
+use super::{
+    Fragment, FragmentSpec, SortSpec,
+    expr::{Encoder, Node},
+    groups::{CallSpec, GroupingSpec},
+};
+use crate::scan::exec::RegionScan;
+
+/// Groups and top rows at most: a quarter of a column block's rows. With more, a page shrinks too little.
+const MOST_ROWS: usize = 4096;
+
+type Expr = Arc<dyn PhysicalExpr>;
+
+/// Gives each scan of an optimised plan its fragment.
+pub fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let pushed = plan.transform_down(|node| {
+        if let Some(scan) = node.downcast_ref().and_then(partial_aggregate) {
+            return Ok(Transformed::yes(scan));
+        }
+        let fragment = node.downcast_ref().and_then(top).or_else(|| node.is::<FilterExec>().then(|| filter(&node))?);
+        match fragment {
+            Some(scan) => node.transform_up(|below| match below.is::<RegionScan>() {
+                true => Ok(Transformed::yes(Arc::clone(&scan))),
+                false => Ok(Transformed::no(below)),
+            }),
+            None => Ok(Transformed::no(node)),
+        }
+    })?;
+    Ok(pushed.data)
+}
+
+/// Filters and projections over a scan. All expressions read the scan's columns.
+struct Chain<'a> {
+    scan: &'a RegionScan,
+    conditions: Vec<Expr>,
+    columns: Vec<Expr>,
+}
+
+impl<'a> Chain<'a> {
+    fn of(node: &'a Arc<dyn ExecutionPlan>) -> Option<Self> {
+        if let Some(filter) = node.downcast_ref::<FilterExec>().filter(|_| node.fetch().is_none()) {
+            let mut chain = Chain::of(filter.input())?;
+            for condition in split_conjunction(filter.predicate()) {
+                chain.conditions.push(chain.inlined(condition)?);
+            }
+            if let Some(kept) = filter.projection() {
+                chain.columns = kept.iter().map(|at| chain.columns.get(*at).cloned()).collect::<Option<_>>()?;
+            }
+            return Some(chain);
+        }
+        if let Some(projection) = node.downcast_ref::<ProjectionExec>() {
+            let chain = Chain::of(projection.input())?;
+            let columns = projection.expr().iter().map(|column| chain.inlined(&column.expr)).collect::<Option<_>>()?;
+            return Some(Chain { columns, ..chain });
+        }
+        let scan = node.downcast_ref::<RegionScan>().filter(|scan| scan.takes_fragment())?;
+        let schema = node.schema();
+        let columns =
+            schema.fields().iter().enumerate().map(|(at, field)| Arc::new(Column::new(field.name(), at)) as Expr);
+        Some(Chain { scan, conditions: Vec::new(), columns: columns.collect() })
+    }
+
+    /// An expression over the chain's output, as one over the scan's columns. `None` for a volatile expression.
+    fn inlined(&self, expr: &Expr) -> Option<Expr> {
+        let inlined = Arc::clone(expr).transform_up(|expr| match expr.downcast_ref::<Column>() {
+            Some(column) => Ok(Transformed::yes(Arc::clone(&self.columns[column.index()]))),
+            None => Ok(Transformed::no(expr)),
+        });
+        let is_volatile = expr.exists(|expr| Ok(expr.is_volatile_node())).ok()?;
+        inlined.ok().filter(|_| !is_volatile).map(|expr| expr.data)
+    }
+
+    fn node(&self, expr: &Expr, encoder: &mut Encoder) -> Option<Node> {
+        encoder.node(&self.inlined(expr)?)
+    }
+
+    /// With all conditions, or `None`.
+    fn spec(&self, encoder: &mut Encoder) -> Option<FragmentSpec> {
+        let conditions = self.conditions.iter().map(|condition| encoder.node(condition)).collect::<Option<_>>()?;
+        Some(FragmentSpec { conditions, ..FragmentSpec::default() })
+    }
+
+    /// The gateway compiles what the stores get, so both compute the same.
+    fn fragment(&self, spec: FragmentSpec, encoder: Encoder) -> Option<Fragment> {
+        let spec = FragmentSpec { constants: encoder.constants()?, ..spec };
+        Fragment::decode(spec.encode_to_vec().into(), self.scan.schema())
+    }
+}
+
+/// The scan below a filter, with the conditions that stores compute.
+fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
+    let (chain, mut encoder) = (Chain::of(node)?, Encoder::default());
+    let conditions = Vec::from_iter(chain.conditions.iter().filter_map(|condition| encoder.node(condition)));
+    let spec = (!conditions.is_empty()).then(|| FragmentSpec { conditions, ..FragmentSpec::default() })?;
+    Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
+}
+
+/// The scan below a sort with a limit.
+fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
+    let fetch = sort.fetch().filter(|fetch| *fetch <= MOST_ROWS)? as u64;
+    let (chain, mut encoder) = (Chain::of(sort.input())?, Encoder::default());
+    let mut spec = FragmentSpec { fetch, ..chain.spec(&mut encoder)? };
+    for key in sort.expr() {
+        let (descending, nulls_first) = (key.options.descending, key.options.nulls_first);
+        spec.order.push(SortSpec { value: chain.node(&key.expr, &mut encoder)?, descending, nulls_first });
+    }
+    Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
+}
+
+/// A scan that takes the place of a partial aggregate and of all nodes below it.
+fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>> {
+    let is_plain = *aggregate.mode() == AggregateMode::Partial
+        && !aggregate.group_expr().has_grouping_set()
+        && aggregate.limit_options().is_none()
+        && *aggregate.group_clustering_mode() == GroupClusteringMode::None
+        && aggregate.aggr_expr().iter().all(|call| !call.is_distinct() && call.order_bys().is_empty());
+    let (chain, mut encoder) = (Chain::of(aggregate.input()).filter(|_| is_plain)?, Encoder::default());
+    let keys = aggregate.group_expr().expr().iter().map(|(key, _)| chain.inlined(key)).collect::<Option<Vec<_>>>()?;
+    let mut grouping =
+        GroupingSpec { keys: keys.iter().map(|key| encoder.node(key)).collect::<Option<_>>()?, calls: Vec::new() };
+    // A column without statistics counts as one value.
+    let values = keys.iter().flat_map(collect_columns).filter_map(|column| chain.scan.distinct(column.index()));
+    if values.product::<f64>() > MOST_ROWS as f64 {
+        return None;
+    }
+    for (call, filter) in aggregate.aggr_expr().iter().zip(aggregate.filter_expr()) {
+        let mut nodes =
+            |exprs: &[Expr]| exprs.iter().map(|expr| chain.node(expr, &mut encoder)).collect::<Option<Vec<_>>>();
+        let (arguments, filter) = (nodes(&call.expressions())?, nodes(filter.as_slice())?.pop());
+        grouping.calls.push(CallSpec { function: call.fun().name().to_owned(), arguments, filter });
+    }
+    let spec = FragmentSpec { grouping: Some(grouping), ..chain.spec(&mut encoder)? };
+    let fragment = chain.fragment(spec, encoder).filter(|fragment| fragment.gives(&aggregate.schema()))?;
+    Some(Arc::new(chain.scan.with_fragment(fragment, aggregate.properties())))
+}

@@ -1,0 +1,199 @@
+//! The expressions of a fragment on the wire. PURE.
+//!
+//! The crate `datafusion-proto` encodes whole plans, and would link every file format of DataFusion into the binary.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    datatypes::SchemaRef,
+};
+use bytes::Bytes;
+use datafusion::{
+    common::ScalarValue,
+    logical_expr::{Operator, ScalarUDF},
+    physical_expr::{
+        PhysicalExpr, ScalarFunctionExpr,
+        expressions::{
+            BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NotExpr,
+        },
+    },
+};
+use prost::{Enumeration, Message};
+
+use crate::{
+    kernel::{Arithmetic, Summand},
+    scan::store::{from_ipc, to_ipc},
+};
+
+/// Nodes of one fragment at most. Every request of the scan carries them.
+const MOST_NODES: usize = 256;
+/// Levels of an expression at most. prost decodes 100 levels of messages.
+const MOST_LEVELS: usize = 64;
+
+/// The wire has an operator's position here, so new operators go to the end.
+const OPERATORS: [Operator; 15] = [
+    Operator::Eq,
+    Operator::NotEq,
+    Operator::Lt,
+    Operator::LtEq,
+    Operator::Gt,
+    Operator::GtEq,
+    Operator::And,
+    Operator::Or,
+    Operator::IsDistinctFrom,
+    Operator::IsNotDistinctFrom,
+    Operator::Plus,
+    Operator::Minus,
+    Operator::Multiply,
+    Operator::Divide,
+    Operator::Modulo,
+];
+
+/// What a [`Node`] computes, and what its `detail` means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+enum Kind {
+    /// The position of a column of the page.
+    Column = 0,
+    /// The position of a constant.
+    Constant = 1,
+    /// The position of a constant of the wanted type.
+    Cast = 2,
+    /// The position of a comparison or logical operator in [`OPERATORS`].
+    Binary = 3,
+    /// The position of an operator in [`OPERATORS`], with PostgreSQL's errors.
+    Arithmetic = 4,
+    Not = 5,
+    /// 1 negates.
+    IsNull = 6,
+    /// 1 negates.
+    In = 7,
+    /// 1 negates.
+    Like = 8,
+    /// 1: the first operand is compared with each WHEN. A last operand without a partner is ELSE.
+    Case = 9,
+    Summand = 10,
+}
+
+/// An expression.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Node {
+    #[prost(enumeration = "Kind", tag = "1")]
+    kind: i32,
+    #[prost(uint32, tag = "2")]
+    detail: u32,
+    #[prost(message, repeated, tag = "3")]
+    operands: Vec<Node>,
+}
+
+/// Encodes the expressions of one fragment.
+#[derive(Default)]
+pub(super) struct Encoder {
+    constants: Vec<ArrayRef>,
+    nodes: usize,
+}
+
+impl Encoder {
+    /// `None` for an expression that stores do not compute.
+    pub(super) fn node(&mut self, expr: &Arc<dyn PhysicalExpr>) -> Option<Node> {
+        self.at_level(expr, 0)
+    }
+
+    fn at_level(&mut self, expr: &Arc<dyn PhysicalExpr>, level: usize) -> Option<Node> {
+        self.nodes += 1;
+        let (kind, detail) = self.kind(expr.as_ref()).filter(|_| self.nodes <= MOST_NODES && level < MOST_LEVELS)?;
+        let operands = expr.children().into_iter().map(|operand| self.at_level(operand, level + 1));
+        Some(Node { kind: kind.into(), detail: detail.try_into().ok()?, operands: operands.collect::<Option<_>>()? })
+    }
+
+    fn kind(&mut self, expr: &dyn PhysicalExpr) -> Option<(Kind, usize)> {
+        let position = |operator: &Operator| OPERATORS.iter().position(|known| known == operator);
+        Some(if let Some(column) = expr.downcast_ref::<Column>() {
+            (Kind::Column, column.index())
+        } else if let Some(literal) = expr.downcast_ref::<Literal>() {
+            (Kind::Constant, self.constant(literal.value())?)
+        } else if let Some(cast) = expr.downcast_ref::<CastExpr>() {
+            (Kind::Cast, self.constant(&ScalarValue::try_new_null(cast.cast_type()).ok()?)?)
+        } else if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
+            (Kind::Binary, position(binary.op()).filter(|_| !binary.op().is_numerical_operators())?)
+        } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
+            match call.fun().inner().downcast_ref::<Arithmetic>() {
+                Some(arithmetic) => (Kind::Arithmetic, position(&arithmetic.operator())?),
+                None => call.fun().inner().is::<Summand>().then_some((Kind::Summand, 0))?,
+            }
+        } else if let Some(case) = expr.downcast_ref::<CaseExpr>() {
+            (Kind::Case, case.expr().is_some().into())
+        } else if let Some(list) = expr.downcast_ref::<InListExpr>() {
+            (Kind::In, list.negated().into())
+        } else if let Some(like) = expr.downcast_ref::<LikeExpr>().filter(|like| !like.case_insensitive()) {
+            (Kind::Like, like.negated().into())
+        } else if expr.is::<IsNullExpr>() || expr.is::<IsNotNullExpr>() {
+            (Kind::IsNull, expr.is::<IsNotNullExpr>().into())
+        } else {
+            expr.is::<NotExpr>().then_some((Kind::Not, 0))?
+        })
+    }
+
+    fn constant(&mut self, value: &ScalarValue) -> Option<usize> {
+        self.constants.push(value.to_array().ok()?);
+        Some(self.constants.len() - 1)
+    }
+
+    /// For `FragmentSpec.constants`. Empty without constants.
+    pub(super) fn constants(self) -> Option<Bytes> {
+        if self.constants.is_empty() {
+            return Some(Bytes::new());
+        }
+        to_ipc(&RecordBatch::try_from_iter(self.constants.into_iter().map(|value| ("", value))).ok()?).ok()
+    }
+}
+
+/// Compiles the expressions of one fragment.
+pub(super) struct Decoder {
+    pub(super) schema: SchemaRef,
+    constants: Vec<ScalarValue>,
+}
+
+impl Decoder {
+    pub(super) fn new(schema: SchemaRef, constants: &[u8]) -> Option<Self> {
+        let row = if constants.is_empty() { Vec::new() } else { from_ipc(constants).ok()?.columns().to_vec() };
+        let first = |column: &ArrayRef| (column.len() == 1).then(|| ScalarValue::try_from_array(column, 0).ok())?;
+        Some(Decoder { schema, constants: row.iter().map(first).collect::<Option<_>>()? })
+    }
+
+    pub(super) fn exprs(&self, nodes: &[Node]) -> Option<Vec<Arc<dyn PhysicalExpr>>> {
+        nodes.iter().map(|node| self.expr(node)).collect()
+    }
+
+    /// `None` for a node that no [`Encoder`] has made.
+    pub(super) fn expr(&self, node: &Node) -> Option<Arc<dyn PhysicalExpr>> {
+        let (at, negated, operands) = (node.detail as usize, node.detail == 1, self.exprs(&node.operands)?);
+        Some(match (Kind::try_from(node.kind).ok()?, &operands[..]) {
+            (Kind::Column, []) => Arc::new(Column::new(self.schema.fields().get(at)?.name(), at)),
+            (Kind::Constant, []) => Arc::new(Literal::new(self.constants.get(at)?.clone())),
+            (Kind::Cast, [value]) => Arc::new(CastExpr::new(value.clone(), self.constants.get(at)?.data_type(), None)),
+            (Kind::Binary, [a, b]) => Arc::new(BinaryExpr::new(a.clone(), *OPERATORS.get(at)?, b.clone())),
+            (Kind::Arithmetic, [_, _]) => self.call(Arithmetic::function(*OPERATORS.get(at)?), operands)?,
+            (Kind::Summand, [_]) => self.call(Summand::function(), operands)?,
+            (Kind::Case, all) => {
+                let (operand, branches) = all.split_at_checked(at.min(1))?;
+                let (pairs, default) = branches.as_chunks();
+                let pairs = pairs.iter().map(|[when, then]| (when.clone(), then.clone())).collect();
+                Arc::new(CaseExpr::try_new(operand.first().cloned(), pairs, default.first().cloned()).ok()?)
+            }
+            (Kind::Not, [value]) => Arc::new(NotExpr::new(value.clone())),
+            (Kind::IsNull, [value]) if negated => Arc::new(IsNotNullExpr::new(value.clone())),
+            (Kind::IsNull, [value]) => Arc::new(IsNullExpr::new(value.clone())),
+            (Kind::In, [value, list @ ..]) => {
+                Arc::new(InListExpr::try_new(value.clone(), list.to_vec(), negated, &self.schema).ok()?)
+            }
+            (Kind::Like, [text, pattern]) => Arc::new(LikeExpr::new(negated, false, text.clone(), pattern.clone())),
+            _ => return None,
+        })
+    }
+
+    fn call(&self, function: ScalarUDF, operands: Vec<Arc<dyn PhysicalExpr>>) -> Option<Arc<dyn PhysicalExpr>> {
+        let config = crate::state::config();
+        Some(Arc::new(ScalarFunctionExpr::try_new(Arc::new(function), operands, &self.schema, config).ok()?))
+    }
+}

@@ -1,0 +1,125 @@
+//! Tables as DataFusion reads them: scans over the regions of a table.
+//!
+//! ```text
+//!   WHERE k = $1 AND v > 3      bounds    which conditions fix or bound the key's columns   (when planned)
+//!        │                      points or key ranges, cut into parts of like size           (when it runs)
+//!   RegionScan ── partition 0 ── kv::Scan ── region 2 ┐
+//!              └─ partition 1 ── kv::Scan ── region 3 ┤ store-side half: decode, project    (store)
+//!                                                     └ Arrow batches, one page ahead
+//! ```
+//!
+//! [`RegionTable`] is the table at planning time, [`exec::RegionScan`] the leaf of the physical plan, and [`store::RowScan`] the half
+//! that runs where the rows are. Only the primary key has [`bounds`]: where another index is cheaper, the planner chooses a row plan.
+//! A range in which the transaction has written itself is scanned plainly and decoded here, so that it sees its own writes.
+//!
+//! Conditions on other columns become [`intervals`], by which the store skips column blocks.
+//! Conditions are never left to the bounds or the intervals alone: DataFusion filters again above.
+//! Another node's store also runs the scan's [`fragment`]: a filter, a top-n or a partial aggregate.
+
+pub mod bounds;
+pub mod exec;
+pub mod fragment;
+pub mod intervals;
+pub mod store;
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use catalog::Table;
+use datafusion::{
+    catalog::{Session, TableProvider},
+    common::{Constraint, Constraints, Result},
+    datasource::source_as_provider,
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType},
+    physical_plan::ExecutionPlan,
+};
+
+use table::{read::rows::schema_of, statistics::TableStatistics};
+
+/// A table of the cluster.
+#[derive(Debug)]
+pub struct RegionTable {
+    table: Table,
+    /// The same with the names that the plan has for the columns.
+    named: Table,
+    schema: SchemaRef,
+    constraints: Constraints,
+    statistics: Option<Arc<TableStatistics>>,
+}
+
+impl RegionTable {
+    /// With all columns of the descriptor, hidden ones too, under `names`. A projection that renames them would slow down every planning step.
+    pub fn new(table: Table, names: &[String], statistics: Option<Arc<TableStatistics>>) -> Self {
+        let mut named = Arc::clone(&table);
+        for (at, name) in names.iter().enumerate().filter(|(at, name)| table.columns[*at].name != **name) {
+            Arc::make_mut(&mut named).columns[at].name.clone_from(name);
+        }
+        let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
+        RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
+    }
+    /// Tells DataFusion of the primary key. Above a join it draws wrong conclusions from that: `findings/datafusion_group_order.sh`.
+    pub fn with_key(self) -> Self {
+        RegionTable {
+            constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
+            ..self
+        }
+    }
+    /// `None` until the table has been analysed.
+    pub fn statistics(&self) -> Option<&TableStatistics> {
+        self.statistics.as_deref()
+    }
+    /// Its descriptor, with the plan's names for the columns.
+    pub fn descriptor(&self) -> &Table {
+        &self.named
+    }
+}
+
+/// The conditions of a scan that may bound its keys.
+pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
+    let provider = source_as_provider(&scan.source).ok();
+    let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
+    scan.filters.iter().filter(|filter| table.is_none_or(|table| bounds::mentions_key(filter, &table.named))).collect()
+}
+
+#[async_trait]
+impl TableProvider for RegionTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn constraints(&self) -> Option<&Constraints> {
+        Some(&self.constraints)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        let useful = |filter: &&Expr| {
+            if bounds::mentions_key(filter, &self.named) || intervals::takes(filter, &self.named) {
+                TableProviderFilterPushDown::Inexact
+            } else {
+                TableProviderFilterPushDown::Unsupported
+            }
+        };
+        Ok(filters.iter().map(useful).collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
+        let bounds = bounds::Compiled::new(filters, &self.named, state)?;
+        let hints = exec::Hints {
+            conditions: intervals::Conditions::new(filters, &self.named, state)?,
+            statistics: self.statistics.clone(),
+        };
+        Ok(Arc::new(exec::RegionScan::new(self, columns, bounds, hints, limit)))
+    }
+}

@@ -1,0 +1,210 @@
+//! The half of a scan that runs where the rows are: behind `kv`'s [`StoreScan`] door, wired by `server`.
+//!
+//! A request carries a [`ScanSpec`]; each page of rows becomes one Arrow batch of the wanted columns. On the local
+//! short cut the batch is handed over as it is; over the wire it goes as an Arrow IPC stream, after the scan's [`Fragment`].
+//! The store keeps batches as column blocks (`kv::blocks`). A block has the columns that any scan has asked for.
+
+use std::{
+    num::NonZeroUsize,
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use arrow::{
+    array::RecordBatch,
+    compute::concat_batches,
+    error::ArrowError,
+    ipc::{reader::StreamReader, writer::StreamWriter},
+};
+use bytes::Bytes;
+use kv::{ScanChunk, ScanSink, StoreScan};
+use lru::LruCache;
+use parking_lot::Mutex;
+use prost::Message;
+use proto::wire::Interval;
+
+use table::{
+    codec::row::Stored,
+    read::{
+        rows::{RowBuilder, RowShape},
+        scan_spec::ScanSpec,
+    },
+};
+
+use super::{fragment::Fragment, intervals};
+
+/// Specs a store keeps decoded: one for each table and column set that is scanned at about the same time.
+const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
+
+type Decoded = (Arc<ScanSpec>, Arc<RowShape>);
+
+/// Decodes rows of tables into Arrow batches.
+pub struct RowScan {
+    shapes: Mutex<LruCache<Bytes, Decoded>>,
+    fragments: Mutex<LruCache<Bytes, Arc<Fragment>>>,
+}
+
+impl Default for RowScan {
+    fn default() -> Self {
+        RowScan { shapes: Mutex::new(LruCache::new(CACHED_SPECS)), fragments: Mutex::new(LruCache::new(CACHED_SPECS)) }
+    }
+}
+
+impl RowScan {
+    fn decoded(&self, spec: &Bytes) -> Result<Decoded, String> {
+        if let Some(known) = self.shapes.lock().get(spec) {
+            return Ok(known.clone());
+        }
+        let message = ScanSpec::decode(spec.clone()).map_err(|error| format!("a bad scan spec: {error}"))?;
+        let decoded = (Arc::new(message.clone()), Arc::new(message.shape()?));
+        self.shapes.lock().put(spec.clone(), decoded.clone());
+        Ok(decoded)
+    }
+
+    fn compiled(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
+        if let Some(known) = self.fragments.lock().get(fragment).filter(|known| known.schema == *page.schema_ref()) {
+            return Some(Arc::clone(known));
+        }
+        // The request's bytes are a slice of a larger buffer.
+        let compiled = Arc::new(Fragment::decode(Bytes::copy_from_slice(fragment), page.schema())?);
+        self.fragments.lock().put(compiled.encoded.clone(), Arc::clone(&compiled));
+        Some(compiled)
+    }
+
+    /// What a fragment makes of a page. `None` where that has no fewer rows, or where the fragment fails or is unknown.
+    fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
+        if fragment.is_empty() {
+            return None;
+        }
+        // DataFusion's kernels trust the planner's types, and these bytes come from the network.
+        let result = catch_unwind(AssertUnwindSafe(|| self.compiled(fragment, page)?.run(page).ok()));
+        result.ok()?.filter(|result| result.num_rows() < page.num_rows())
+    }
+}
+
+fn batch_of(chunk: &ScanChunk) -> Result<&RecordBatch, &'static str> {
+    chunk.downcast_ref().ok_or("a scan's chunk is no Arrow batch")
+}
+
+impl StoreScan for RowScan {
+    fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
+        Ok(Box::new(Sink { builder: self.decoded(spec)?.1.builder() }))
+    }
+
+    fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String> {
+        let (old, new) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
+        if !old.has_same_table(&new) {
+            return Ok(Some(wanted.clone()));
+        }
+        let missing = Vec::from_iter(new.wanted.iter().copied().filter(|at| !old.wanted.contains(at)));
+        Ok((!missing.is_empty()).then(|| {
+            let mut wider = ScanSpec::clone(&old);
+            wider.wanted.extend(missing);
+            wider.encode_to_vec().into()
+        }))
+    }
+
+    fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String> {
+        let (held, wanted) = (self.decoded(held)?.0, self.decoded(wanted)?.0);
+        let place = |at: &u32| held.wanted.iter().position(|known| known == at).ok_or("a column block lacks a column");
+        let places = wanted.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+        Ok(Arc::new(batch_of(chunk)?.project(&places).map_err(|error| error.to_string())?))
+    }
+
+    fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
+        let batches = chunks.iter().map(batch_of).collect::<Result<Vec<_>, _>>()?;
+        let mut parts = Vec::from_iter(slices.iter().map(|(at, rows)| batches[*at].slice(rows.start, rows.len())));
+        // Arrow does not copy a single part, and operators would count the whole block's memory for it.
+        parts.push(batches[0].slice(0, 0));
+        Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
+    }
+
+    fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
+        let (spec, batch) = (self.decoded(spec)?.0, batch_of(chunk)?);
+        let columns = spec.wanted_ids().zip(batch.columns());
+        Ok(columns.filter_map(|(id, values)| intervals::of_column(id, values)).collect())
+    }
+
+    fn bytes(&self, chunk: &ScanChunk) -> usize {
+        batch_of(chunk).map_or(0, RecordBatch::get_array_memory_size)
+    }
+
+    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
+        let page = batch_of(chunk)?;
+        to_ipc(self.reduced(page, fragment).as_ref().unwrap_or(page)).map_err(|error| error.to_string())
+    }
+
+    fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
+        Ok(Arc::new(from_ipc(&bytes).map_err(|error| error.to_string())?))
+    }
+}
+
+/// A batch as an Arrow IPC stream.
+pub(crate) fn to_ipc(batch: &RecordBatch) -> Result<Bytes, ArrowError> {
+    let mut writer =
+        StreamWriter::try_new(Vec::with_capacity(batch.get_array_memory_size().min(1 << 20)), batch.schema_ref())?;
+    writer.write(batch)?;
+    Ok(writer.into_inner()?.into())
+}
+
+/// The first batch of an Arrow IPC stream.
+pub(crate) fn from_ipc(bytes: &[u8]) -> Result<RecordBatch, ArrowError> {
+    StreamReader::try_new(bytes, None)?.next().ok_or_else(|| ArrowError::IpcError("the stream has no batch".into()))?
+}
+
+struct Sink {
+    builder: RowBuilder,
+}
+
+impl ScanSink for Sink {
+    fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+        self.builder.push(key, Stored::Lent(value)).map_err(|error| error.to_string())
+    }
+    fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
+        Ok(Arc::new(self.builder.finish().map_err(|error| error.to_string())?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use catalog::{
+        ColumnDescriptor, TableDescriptor,
+        types::{Datum, PgType},
+    };
+    use table::codec::TableCodec;
+
+    fn table() -> TableDescriptor {
+        let column = |id: u32, name: &str, pg_type: PgType| ColumnDescriptor {
+            nullable: id > 1,
+            ..ColumnDescriptor::new(id, name, pg_type.plain())
+        };
+        TableDescriptor::new(100, "t", vec![column(1, "k", PgType::Int4), column(2, "v", PgType::Text)], vec![0])
+    }
+
+    #[test]
+    fn rows_become_batches_here_and_over_the_wire() {
+        let (table, scan) = (table(), RowScan::default());
+        let codec = TableCodec::new(&table);
+        let mut sink = scan.start(&ScanSpec::encode(&table, &[1])).unwrap();
+        for (key, text) in [(1, Datum::text("one")), (2, Datum::Null)] {
+            let row = [Datum::Int4(key), text];
+            sink.push(&codec.key(&row).unwrap(), &codec.value(&row).unwrap()).unwrap();
+        }
+        let chunk = sink.finish().unwrap();
+        let sent = scan.decode(scan.encode(&chunk, &Bytes::new()).unwrap()).unwrap();
+        let batch = chunk.downcast_ref::<RecordBatch>().unwrap();
+        assert_eq!(sent.downcast_ref::<RecordBatch>().unwrap(), batch);
+        assert_eq!((batch.num_rows(), batch.num_columns()), (2, 1));
+        assert!(batch.column(0).is_null(1));
+    }
+
+    #[test]
+    fn bad_specs_are_refused() {
+        let scan = RowScan::default();
+        assert!(scan.start(&Bytes::from_static(b"\xff\xff")).is_err());
+        assert!(scan.start(&ScanSpec::encode(&table(), &[7])).is_err());
+        assert!(scan.decode(Bytes::from_static(b"nonsense")).is_err());
+    }
+}

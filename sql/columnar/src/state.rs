@@ -1,0 +1,128 @@
+//! DataFusion's settings and rules. They depend on no statement, so a process has them once.
+
+use std::sync::{Arc, LazyLock};
+
+use datafusion::{
+    catalog::{TableFunction, TableFunctionArgs, TableProvider},
+    common::{DFSchema, Result},
+    config::{ConfigNonZeroUsize, ConfigOptions},
+    execution::{SessionState, SessionStateBuilder, SessionStateDefaults},
+    functions_aggregate::{count::count_udaf, sum::sum_udaf},
+    logical_expr::Expr,
+    optimizer::Optimizer,
+    physical_expr::PhysicalExpr,
+    physical_optimizer::optimizer::PhysicalOptimizer,
+    prelude::SessionConfig,
+};
+
+/// Partitions of a scan over several regions. More than the cores of a small node, since a partition mostly waits for stores.
+pub const TARGET_PARTITIONS: usize = 4;
+/// Rows of a batch between operators.
+const BATCH_ROWS: usize = 4096;
+
+/// Optimizer rules that find nothing in the binder's plans. Each would walk every plan, the logical ones up to three times.
+const IDLE_RULES: [&str; 10] = [
+    // The binder makes neither set comparisons nor accesses to fields of structs.
+    "rewrite_set_comparison",
+    "extract_leaf_expressions",
+    "push_down_leaf_projections",
+    // Their settings are off.
+    "filter_null_join_keys",
+    "unions_to_filter",
+    "HashJoinBuffering",
+    "FilterPushdown(Post)",
+    // A region scan has no exact statistics, and takes neither an order nor a physical filter from above.
+    "FilterPushdown",
+    "aggregate_statistics",
+    "PushdownSort",
+];
+
+/// The states that plans are made with.
+pub struct PlannerStates {
+    /// The binder has decided all types: nothing is coerced.
+    pub state: SessionState,
+    /// For plans whose joins have their smaller input on the left: one hash table for all partitions, so the larger input is not copied.
+    pub ordered: SessionState,
+    series: Arc<TableFunction>,
+}
+
+/// Those of the process.
+pub static STATES: LazyLock<PlannerStates> = LazyLock::new(PlannerStates::new);
+
+impl PlannerStates {
+    fn new() -> Self {
+        let config = SessionConfig::from(options());
+        let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
+        physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
+        // The rule stands in the list twice. Its second run finds only projections above limits.
+        if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
+            physical.remove(second);
+        }
+        // No default functions and file formats: the binder names what it needs, and the rest stays out of the binary.
+        let state = SessionStateBuilder::new()
+            .with_config(config)
+            // The optimizer asks for these two by name.
+            .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
+            .with_analyzer_rules(Vec::new())
+            .with_optimizer_rules(logical)
+            .with_physical_optimizer_rules(physical.clone())
+            .build();
+        physical.retain(|rule| rule.name() != "join_selection");
+        let mut ordered =
+            SessionStateBuilder::new_from_existing(state.clone()).with_physical_optimizer_rules(physical).build();
+        ordered.config_mut().options_mut().optimizer.repartition_joins = false;
+        let series = SessionStateDefaults::default_table_functions()
+            .into_iter()
+            .find(|function| function.name() == "generate_series")
+            .expect("DataFusion has the function");
+        PlannerStates { state, ordered, series }
+    }
+}
+
+/// DataFusion's settings for PostgreSQL's behaviour.
+pub fn options() -> ConfigOptions {
+    let mut options = ConfigOptions::new();
+    options.execution.target_partitions = TARGET_PARTITIONS;
+    options.execution.batch_size = ConfigNonZeroUsize::try_new(BATCH_ROWS).expect("not zero");
+    options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
+    // `optimise` decides about further passes.
+    options.optimizer.max_passes = 1;
+    // A region scan takes no filter that changes while the plan runs.
+    options.optimizer.enable_dynamic_filter_pushdown = false;
+    // Scans are cut into partitions by regions already; dealing out the rows of a point look-up costs more than it brings.
+    options.optimizer.enable_round_robin_repartition = false;
+    // PostgreSQL types travel in the fields' metadata, which the two plans may keep differently.
+    options.execution.skip_physical_aggregate_schema_check = true;
+    options
+}
+
+/// The settings as physical expressions keep them.
+pub fn config() -> Arc<ConfigOptions> {
+    Arc::clone(STATES.state.config_options())
+}
+
+/// `generate_series` in FROM.
+pub fn series(arguments: &[Expr]) -> Result<Arc<dyn TableProvider>> {
+    STATES.series.create_table_provider_with_args(TableFunctionArgs::new(arguments, &STATES.state))
+}
+
+/// Compiles one expression over rows of `schema`.
+pub fn physical_expr(expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
+    STATES.state.create_physical_expr(expr, schema)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_idle_rule_is_one_of_datafusions() {
+        let (logical, physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        let names =
+            Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
+        assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");
+        assert_eq!(names.iter().filter(|name| **name == "ProjectionPushdown").count(), 2);
+        assert_eq!(STATES.ordered.physical_optimizers().len() + 1, STATES.state.physical_optimizers().len());
+    }
+}

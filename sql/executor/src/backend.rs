@@ -1,0 +1,54 @@
+//! What the executor needs from the session that runs it.
+
+use std::{future::Future, pin::Pin, time::Duration};
+
+use catalog::{Table, error::SqlResult, table_locks::Mode, types::FormatSettings};
+use table::{
+    constraint::{ConstraintState, foreign},
+    write::BulkWriter,
+};
+
+use crate::trigger::TriggerQueue;
+
+/// The session, as a running statement sees it. Called only on the session's thread.
+pub trait Backend: WriteBackend {
+    /// Polls a future to its end, and parks the thread while it is pending. Fails as [`Backend::check_interrupts`] does.
+    fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>;
+    /// 57014 after a cancel or a timeout, 57P01 after a termination, 53200 when the statement grows and the process has no room.
+    fn check_interrupts(&self) -> SqlResult<()>;
+    /// Other sessions of the node are at work, so a large scan should give way to them.
+    fn has_busy_neighbours(&self) -> bool;
+    /// Monotonic time, for EXPLAIN ANALYZE.
+    fn elapsed(&self) -> Duration;
+    /// All rows of the relation that a scan reads in the transaction `txn`. 0A000 for a table that FlareDB does not fill.
+    fn system_table(
+        &self,
+        scan: &planner::plan::SystemScan,
+        txn: &kv::Txn,
+    ) -> SqlResult<std::sync::Arc<catalog::system::table::SystemTable>>;
+}
+
+/// The part of the session that writes and row locks need.
+pub trait WriteBackend {
+    /// Takes table locks, by id, until the transaction ends. Returns the session's state with the catalog as it is then.
+    fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState>;
+    /// The session's settings, with the time of its transaction.
+    fn settings(&self) -> FormatSettings;
+    /// The key for a new row of a table without a primary key.
+    fn next_row_id(&self) -> SqlResult<i64>;
+    /// Runs the action of a foreign key. Its events are added to `queue`, and do not fire yet.
+    fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
+    /// Begins a bulk load, if the table and the statement allow one. `may_stage`: the commit follows the statement.
+    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>>;
+    /// Finishes the load, and makes its rows part of the transaction.
+    fn end_load(&self, writer: BulkWriter) -> SqlResult<()>;
+}
+
+impl dyn Backend + '_ {
+    /// The output of a future; see [`Backend::block_on`].
+    pub fn wait<T>(&self, future: impl Future<Output = T>) -> SqlResult<T> {
+        let mut output = None;
+        self.block_on(std::pin::pin!(async { output = Some(future.await) }))?;
+        output.ok_or_else(|| catalog::error::SqlError::internal("a wait ended before its future"))
+    }
+}

@@ -1,0 +1,68 @@
+//! WITH queries that are computed once. Each runs as far as its foremost reader has read.
+
+use catalog::error::SqlResult;
+use planner::plan::ColumnId;
+use table::spill::{RecordCursor, RecordStore};
+
+use super::{Demand, Execution, Input, OuterValues};
+
+pub(super) struct CteState {
+    input: Input,
+    rows: RecordStore,
+    outer: OuterValues,
+    record: Vec<u8>,
+}
+
+impl Execution<'_> {
+    fn with_cte<T>(&mut self, cte: usize, work: impl FnOnce(&mut Self, &mut CteState) -> T) -> T {
+        let mut state = self.state.ctes[cte].take().unwrap_or_else(|| {
+            let rows = RecordStore::new(&self.state.spill);
+            Box::new(CteState { input: Input::default(), rows, outer: OuterValues::default(), record: Vec::new() })
+        });
+        let result = work(self, &mut state);
+        self.state.ctes[cte] = Some(state);
+        result
+    }
+
+    /// A reader starts. The query starts again if its outer registers have changed.
+    pub fn open_cte(&mut self, cte: usize, demand: Demand) {
+        let plan = &self.plan.ctes[cte];
+        self.with_cte(cte, |execution, state| {
+            if state.outer.update(&plan.outer_columns, execution) {
+                state.rows.clear();
+                state.input.rescan(demand.loose());
+            }
+        });
+    }
+
+    /// Assigns the row at a reader's position to `columns`.
+    pub fn read_cte(&mut self, cte: usize, position: &mut RecordCursor, columns: &[ColumnId]) -> SqlResult<bool> {
+        let plan = &self.plan.ctes[cte];
+        // While this reader was suspended, another may have run the query for other outer values.
+        if !plan.outer_columns.is_empty() {
+            self.open_cte(cte, Demand::All);
+        }
+        self.with_cte(cte, |execution, state| {
+            loop {
+                if let Some(record) = state.rows.read(position)? {
+                    return execution.deserialize(columns, record).map(|()| true);
+                }
+                if !state.input.next(&plan.root, execution)? {
+                    return Ok(false);
+                }
+                state.record.clear();
+                execution.serialize(&plan.output, &mut state.record);
+                state.rows.push(&state.record)?;
+            }
+        })
+    }
+
+    /// Runs the writing parts to their ends. The last goes first, as in PostgreSQL, because it may read the earlier ones.
+    pub fn finish_writing_ctes(&mut self) -> SqlResult<()> {
+        for (cte, plan) in self.plan.ctes.iter().enumerate().rev().filter(|(_, plan)| plan.writes) {
+            self.open_cte(cte, Demand::All);
+            while self.with_cte(cte, |execution, state| state.input.next(&plan.root, execution))? {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,235 @@
+//! What the operators of one execution share: registers, parameters, subplans, WITH queries and the session.
+
+mod cte;
+mod input;
+mod subplan;
+mod write;
+
+use std::future::Future;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    Runtime, Value,
+    eval::{self, Environment},
+};
+use planner::plan::{Branch, ColumnId, Instrumentation, Node, Plan, Scalar, SortKey, SubplanId};
+use table::{
+    reader::Reader,
+    spill::{RecordStore, SpillSpace},
+};
+
+pub use input::Demand;
+pub(crate) use input::{AnyOperator, Input, NodeRef, Operator, OuterValues};
+pub(crate) use write::WriteSession;
+pub use write::{CarriedKeys, WriteState};
+
+use crate::backend::Backend;
+
+/// Steps between two checks for a cancel. A step takes from tens of nanoseconds to some microseconds.
+const INTERRUPT_INTERVAL: u32 = 256;
+
+/// The part of an execution that outlives a call.
+pub struct ExecutionState {
+    /// By [`ColumnId`].
+    pub(crate) registers: Vec<Value>,
+    /// The values of `$1`, `$2`, ….
+    pub parameters: Vec<Value>,
+    /// The statement's view of the tables.
+    pub reader: Reader,
+    /// Memory and files for operators that hold rows.
+    pub(crate) spill: SpillSpace,
+    /// By [`Node::id`]. Nodes are measured only if the caller gives this the length [`Plan::node_count`].
+    pub instrumentation: Vec<Instrumentation>,
+    /// The rows of the last round of each running recursion, by its register.
+    pub(crate) work_tables: Vec<(ColumnId, RecordStore)>,
+    /// What the statement has written, and what it still has to do for that.
+    pub writes: WriteState,
+    subplans: Vec<Option<Box<subplan::SubplanState>>>,
+    ctes: Vec<Option<Box<cte::CteState>>>,
+    create: fn(&Node) -> Box<dyn AnyOperator>,
+    steps: u32,
+    pub(crate) memo: eval::Memo,
+    /// The error of a subplan, on its way through an expression.
+    subplan_error: Option<SqlError>,
+}
+
+impl ExecutionState {
+    pub(crate) fn new(
+        plan: &Plan,
+        parameters: Vec<Value>,
+        reader: Reader,
+        spill: SpillSpace,
+        create: fn(&Node) -> Box<dyn AnyOperator>,
+    ) -> Self {
+        ExecutionState {
+            registers: plan.columns.iter().map(|_| Value::Null).collect(),
+            parameters,
+            reader,
+            spill,
+            instrumentation: Vec::new(),
+            work_tables: Vec::new(),
+            writes: WriteState::default(),
+            subplans: plan.subplans.iter().map(|_| None).collect(),
+            ctes: plan.ctes.iter().map(|_| None).collect(),
+            create,
+            steps: 0,
+            memo: eval::Memo::default(),
+            subplan_error: None,
+        }
+    }
+}
+
+/// An execution during one call.
+pub(crate) struct Execution<'a> {
+    pub plan: &'a Plan,
+    pub backend: &'a dyn Backend,
+    pub runtime: &'a Runtime<'a>,
+    pub state: &'a mut ExecutionState,
+}
+
+impl Execution<'_> {
+    #[inline]
+    pub fn get(&self, column: ColumnId) -> &Value {
+        &self.state.registers[column.index()]
+    }
+
+    #[inline]
+    pub fn set(&mut self, column: ColumnId, value: Value) {
+        self.state.registers[column.index()] = value;
+    }
+
+    /// The values of registers.
+    pub fn values<'b>(&'b self, columns: &'b [ColumnId]) -> impl Iterator<Item = &'b Value> {
+        columns.iter().map(|column| self.get(*column))
+    }
+
+    /// Assigns registers, and takes no more values than that.
+    pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
+        columns.iter().zip(values).for_each(|(column, value)| self.set(*column, value));
+    }
+
+    pub fn set_null(&mut self, columns: &[ColumnId]) {
+        columns.iter().for_each(|column| self.set(*column, Value::Null));
+    }
+
+    /// Copies the row of a branch to the registers of its parent.
+    pub fn copy_from(&mut self, branch: &Branch, columns: impl IntoIterator<Item = ColumnId>) {
+        for (from, to) in branch.columns.iter().zip(columns).filter(|(from, to)| *from != to) {
+            self.set(to, self.get(*from).clone());
+        }
+    }
+
+    /// Appends the exact values of registers.
+    pub fn serialize(&self, columns: &[ColumnId], bytes: &mut Vec<u8>) {
+        self.values(columns).for_each(|value| eval::serialize(value, bytes));
+    }
+
+    /// Assigns registers from the bytes of [`Execution::serialize`].
+    pub fn deserialize(&mut self, columns: &[ColumnId], bytes: &[u8]) -> SqlResult<()> {
+        deserialize_into(&mut self.state.registers, columns, bytes)
+    }
+
+    /// Replaces `bytes` by the current row's key, whose byte order is the order of `keys`.
+    pub fn encode_key(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
+        bytes.clear();
+        Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
+    }
+
+    /// Appends one part of a hash key. `false`, and nothing appended, for NULL.
+    pub fn encode_part(&mut self, part: &Scalar, order: &eval::SortOrder, bytes: &mut Vec<u8>) -> SqlResult<bool> {
+        let computed;
+        let value = match eval::as_column(part.expr()) {
+            Some(column) => self.get(column),
+            None => {
+                computed = self.eval(part)?;
+                &computed
+            }
+        };
+        if matches!(value, Value::Null) {
+            return Ok(false);
+        }
+        order.encode(value, self.runtime, bytes)?;
+        Ok(true)
+    }
+
+    #[inline]
+    pub fn eval(&mut self, scalar: &Scalar) -> SqlResult<Value> {
+        scalar.eval(self).map_err(|error| self.error(error))
+    }
+
+    /// Whether all conditions are true, tested in order.
+    #[inline]
+    pub fn passes(&mut self, conditions: &[Scalar]) -> SqlResult<bool> {
+        for condition in conditions {
+            if !condition.is_true(self).map_err(|error| self.error(error))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The error of an expression, with all that a subplan's error had.
+    #[cold]
+    pub fn error(&mut self, error: pg::Error) -> SqlError {
+        self.state.subplan_error.take().unwrap_or_else(|| error.into())
+    }
+
+    /// The same for an expression's error that has been converted already.
+    #[cold]
+    pub fn whole_error(&mut self, error: SqlError) -> SqlError {
+        self.state.subplan_error.take().unwrap_or(error)
+    }
+
+    /// Blocks until a future of `kv` or `table` has ended.
+    pub fn wait<T, E: Into<SqlError>>(&self, future: impl Future<Output = Result<T, E>>) -> SqlResult<T> {
+        self.backend.wait(future)?.map_err(Into::into)
+    }
+
+    /// Counts one step of a loop that reads no input, and now and then checks for a cancel.
+    #[inline]
+    pub fn tick(&mut self) -> SqlResult<()> {
+        self.state.steps = self.state.steps.wrapping_add(1);
+        if self.state.steps.is_multiple_of(INTERRUPT_INTERVAL) { self.backend.check_interrupts() } else { Ok(()) }
+    }
+
+    /// Changes a node's measurements, under EXPLAIN ANALYZE.
+    #[inline]
+    pub fn record(&mut self, node: &Node, change: impl FnOnce(&mut Instrumentation)) {
+        if let Some(measurements) = self.state.instrumentation.get_mut(node.id) {
+            change(measurements);
+        }
+    }
+}
+
+/// [`Execution::deserialize`] for bytes that the execution itself holds.
+pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
+    for column in columns {
+        registers[column.index()] = eval::deserialize(&mut bytes)?;
+    }
+    Ok(())
+}
+
+impl Environment for Execution<'_> {
+    fn registers(&self) -> &[Value] {
+        &self.state.registers
+    }
+
+    fn parameters(&self) -> &[Value] {
+        &self.state.parameters
+    }
+
+    fn runtime(&self) -> &Runtime<'_> {
+        self.runtime
+    }
+
+    fn memo(&mut self) -> Option<&mut eval::Memo> {
+        Some(&mut self.state.memo)
+    }
+
+    fn subplan(&mut self, id: SubplanId) -> pg::Result<Value> {
+        self.evaluate_subplan(id).map_err(|error| {
+            self.state.subplan_error = Some(error.clone());
+            catalog::error::outside(error)
+        })
+    }
+}

@@ -1,0 +1,201 @@
+//! Subqueries in expressions (PostgreSQL manual, 9.23). A result is kept while the subquery's outer registers stay the same.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{Value, eval};
+use planner::plan::{JoinKey, Scalar, Subplan, SubplanId, SubplanKind};
+use table::spill::{RecordCursor, RecordStore};
+
+use super::{Demand, Execution, Input, OuterValues};
+use crate::hash_table::KeySet;
+
+#[derive(Default)]
+pub(super) struct SubplanState {
+    input: Input,
+    outer: OuterValues,
+    /// The result, for the kinds without a test.
+    value: Option<Value>,
+    /// The rows that were read so far, for the kinds with a test.
+    rows: Option<RecordStore>,
+    /// For [`SubplanKind::Hashed`]: the keys without NULL, and those with one.
+    keys: Option<(KeySet, KeySet)>,
+    record: Vec<u8>,
+}
+
+impl Execution<'_> {
+    pub(super) fn evaluate_subplan(&mut self, id: SubplanId) -> SqlResult<Value> {
+        let (plan, at) = (self.plan, id.0 as usize);
+        let mut state = self.state.subplans[at].take().unwrap_or_default();
+        let value = state.evaluate(&plan.subplans[at], self)?;
+        self.state.subplans[at] = Some(state);
+        Ok(value)
+    }
+}
+
+impl SubplanState {
+    fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
+        if self.outer.update(&plan.outer_columns, execution) || plan.reruns {
+            (self.value, self.rows, self.keys) = (None, None, None);
+            self.input.rescan(match plan.kind {
+                SubplanKind::Exists => Demand::AtMost(1),
+                SubplanKind::Scalar | SubplanKind::Row | SubplanKind::RowCompare(_) => Demand::AtMost(2),
+                _ => Demand::All,
+            });
+        }
+        if let Some(value) = &self.value {
+            return Ok(value.clone());
+        }
+        let columns = &execution.plan.columns;
+        let types = || plan.output.iter().map(|column| columns[column.index()].type_oid);
+        let value = match &plan.kind {
+            SubplanKind::Any(test) => return self.quantify(plan, test, true, execution),
+            SubplanKind::All(test) => return self.quantify(plan, test, false, execution),
+            SubplanKind::RowCompare(test) => return self.compare_row(plan, test, execution),
+            SubplanKind::Hashed(keys) => return self.probe(plan, keys, execution),
+            SubplanKind::Exists => Value::Bool(self.input.next(&plan.root, execution)?),
+            SubplanKind::Scalar => self.only_row(plan, execution, |row| row.get(plan.output[0]).clone())?,
+            SubplanKind::Row => self.only_row(plan, execution, |row| {
+                eval::record_of(types().collect(), row.values(&plan.output).cloned().collect())
+            })?,
+            SubplanKind::Array => {
+                eval::array_of(self.all_values(plan, execution)?, types().next().unwrap_or_default())?
+            }
+        };
+        Ok(self.value.insert(value).clone())
+    }
+
+    /// The first column of all rows. They become one value, which cannot spill: 53200 if there is no room for its copies.
+    fn all_values(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
+        const CHECK_INTERVAL_BYTES: usize = 1 << 20;
+        let (mut values, mut bytes, mut checked) = (Vec::new(), 0, 0);
+        while self.input.next(&plan.root, execution)? {
+            let value = execution.get(plan.output[0]);
+            bytes += size_of::<Value>() + eval::value_bytes(value);
+            if bytes >= checked + CHECK_INTERVAL_BYTES {
+                execution.runtime.host().reserve(2 * bytes)?;
+                checked = bytes;
+            }
+            values.push(value.clone());
+        }
+        Ok(values)
+    }
+
+    fn only_row(
+        &mut self,
+        plan: &Subplan,
+        execution: &mut Execution,
+        value_of: impl FnOnce(&Execution) -> Value,
+    ) -> SqlResult<Value> {
+        if !self.input.next(&plan.root, execution)? {
+            return Ok(Value::Null);
+        }
+        let value = value_of(execution);
+        if self.input.next(&plan.root, execution)? { Err(more_than_one_row()) } else { Ok(value) }
+    }
+
+    /// Assigns the row at `position`, which is computed if it is not stored yet.
+    fn stored_row(
+        &mut self,
+        plan: &Subplan,
+        position: &mut RecordCursor,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
+        execution.tick()?;
+        loop {
+            if let Some(record) = rows.read(position)? {
+                return execution.deserialize(&plan.output, record).map(|()| true);
+            }
+            if !self.input.next(&plan.root, execution)? {
+                return Ok(false);
+            }
+            self.record.clear();
+            execution.serialize(&plan.output, &mut self.record);
+            rows.push(&self.record)?;
+        }
+    }
+
+    /// ANY, which a true test decides, or ALL, which a false test decides.
+    fn quantify(
+        &mut self,
+        plan: &Subplan,
+        test: &Scalar,
+        decisive: bool,
+        execution: &mut Execution,
+    ) -> SqlResult<Value> {
+        let (mut result, mut position) = (Value::Bool(!decisive), RecordCursor::default());
+        while self.stored_row(plan, &mut position, execution)? {
+            match execution.eval(test)? {
+                Value::Bool(outcome) if outcome == decisive => return Ok(Value::Bool(decisive)),
+                Value::Bool(_) => {}
+                _ => result = Value::Null,
+            }
+        }
+        Ok(result)
+    }
+
+    fn compare_row(&mut self, plan: &Subplan, test: &Scalar, execution: &mut Execution) -> SqlResult<Value> {
+        let mut position = RecordCursor::default();
+        if !self.stored_row(plan, &mut position, execution)? {
+            return Ok(Value::Null);
+        }
+        let result = execution.eval(test)?;
+        if self.stored_row(plan, &mut position, execution)? { Err(more_than_one_row()) } else { Ok(result) }
+    }
+
+    /// True for an equal row. Otherwise NULL if some row differs only where one side is NULL.
+    fn probe(&mut self, plan: &Subplan, keys: &[JoinKey], execution: &mut Execution) -> SqlResult<Value> {
+        let key = &mut self.record;
+        let spill = &execution.state.spill;
+        let (complete, partial) = self.keys.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
+        while self.input.next(&plan.root, execution)? {
+            match encode_fields(keys, |key| &key.inner, key, execution)? {
+                true => complete.insert(key)?,
+                false => partial.insert(key)?,
+            };
+        }
+        if complete.is_empty() && partial.is_empty() {
+            return Ok(Value::Bool(false));
+        }
+        let is_complete = encode_fields(keys, |key| &key.outer, key, execution)?;
+        if is_complete && complete.contains(key)? {
+            return Ok(Value::Bool(true));
+        }
+        let may_equal = |other: &[u8]| {
+            fields(key).zip(fields(other)).all(|(left, right)| left.is_empty() || right.is_empty() || left == right)
+        };
+        let is_unknown = partial.any(may_equal)? || (!is_complete && complete.any(may_equal)?);
+        Ok(if is_unknown { Value::Null } else { Value::Bool(false) })
+    }
+}
+
+/// Encodes each field behind its length, which is 0 for NULL. `true` if no field is NULL.
+fn encode_fields(
+    keys: &[JoinKey],
+    side: fn(&JoinKey) -> &Scalar,
+    bytes: &mut Vec<u8>,
+    execution: &mut Execution,
+) -> SqlResult<bool> {
+    bytes.clear();
+    let mut is_complete = true;
+    for key in keys {
+        bytes.extend([0; 4]);
+        let start = bytes.len();
+        is_complete &= execution.encode_part(side(key), &key.order, bytes)?;
+        let length = (bytes.len() - start) as u32;
+        bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
+    }
+    Ok(is_complete)
+}
+
+fn fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        Some(field)
+    })
+}
+
+fn more_than_one_row() -> SqlError {
+    SqlError::new(SqlState::CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")
+}

@@ -1,0 +1,101 @@
+//! Hash tables of encoded keys. Keys are numbered in the order of their insertion, so no result depends on the hash function.
+
+use std::hash::BuildHasher;
+
+use catalog::error::SqlResult;
+use hashbrown::{DefaultHashBuilder, HashTable};
+use table::spill::{RecordCursor, RecordStore, SpillSpace};
+
+/// Numbers distinct keys from 0, in memory. Its owner reserves [`KeyTable::bytes`].
+#[derive(Default)]
+pub(crate) struct KeyTable {
+    /// The hash and the number of each key.
+    slots: HashTable<(u64, usize)>,
+    hasher: DefaultHashBuilder,
+    keys: Vec<u8>,
+    /// Where each key ends in `keys`.
+    ends: Vec<usize>,
+}
+
+impl KeyTable {
+    /// The number of a key.
+    pub fn find(&self, key: &[u8]) -> Option<usize> {
+        self.find_hashed(self.hasher.hash_one(key), key)
+    }
+
+    /// The number of a key, and whether the key is new.
+    pub fn insert(&mut self, key: &[u8]) -> (usize, bool) {
+        let hash = self.hasher.hash_one(key);
+        if let Some(number) = self.find_hashed(hash, key) {
+            return (number, false);
+        }
+        let number = self.ends.len();
+        self.keys.extend_from_slice(key);
+        self.ends.push(self.keys.len());
+        self.slots.insert_unique(hash, (hash, number), |slot| slot.0);
+        (number, true)
+    }
+
+    /// The key with this number.
+    pub fn key(&self, number: usize) -> &[u8] {
+        &self.keys[number.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[number]]
+    }
+
+    /// The allocated memory.
+    pub fn bytes(&self) -> usize {
+        self.slots.allocation_size() + self.keys.capacity() + self.ends.capacity() * size_of::<usize>()
+    }
+
+    fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        self.slots.find(hash, |slot| slot.0 == hash && self.key(slot.1) == key).map(|slot| slot.1)
+    }
+}
+
+/// A set that must answer at once, whatever its size. The keys spill; only their hashes and numbers stay in memory.
+pub(crate) struct KeySet {
+    slots: HashTable<(u64, usize)>,
+    hasher: DefaultHashBuilder,
+    keys: RecordStore,
+}
+
+impl KeySet {
+    pub fn new(space: &SpillSpace) -> Self {
+        KeySet { slots: HashTable::new(), hasher: DefaultHashBuilder::default(), keys: RecordStore::new(space) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub fn contains(&mut self, key: &[u8]) -> SqlResult<bool> {
+        let hash = self.hasher.hash_one(key);
+        for (_, number) in self.slots.iter_hash(hash).filter(|slot| slot.0 == hash) {
+            if self.keys.get(*number)? == Some(key) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// `true` if the key is new.
+    pub fn insert(&mut self, key: &[u8]) -> SqlResult<bool> {
+        if self.contains(key)? {
+            return Ok(false);
+        }
+        let (hash, number) = (self.hasher.hash_one(key), self.slots.len());
+        self.keys.push(key)?;
+        self.slots.insert_unique(hash, (hash, number), |slot| slot.0);
+        Ok(true)
+    }
+
+    /// Whether some key passes a test. Reads the keys one by one.
+    pub fn any(&mut self, test: impl Fn(&[u8]) -> bool) -> SqlResult<bool> {
+        let mut position = RecordCursor::default();
+        while let Some(key) = self.keys.read(&mut position)? {
+            if test(key) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,131 @@
+//! The hash table of one grouping set. Its groups come in the order of their first rows.
+//!
+//! Once the table may not grow, rows with unknown keys are sorted. Their groups follow at the end, one at a time.
+
+use catalog::error::SqlResult;
+use planner::plan::{Aggregate, SortKey};
+use table::spill::{Reservation, SpillSpace};
+
+use super::groups::{Groups, InputRow};
+use crate::{
+    execution::{Execution, NodeRef},
+    hash_table::KeyTable,
+    sorter::Sorter,
+};
+
+pub(super) struct GroupTable {
+    keys: Vec<SortKey>,
+    numbers: KeyTable,
+    groups: Groups,
+    reservation: Reservation,
+    overflow: Option<Sorter>,
+    /// How many of `groups` have been handed out.
+    position: usize,
+    key: Vec<u8>,
+    record: Vec<u8>,
+    /// `key` and `record` hold the first row of the next group of `overflow`.
+    has_record: bool,
+}
+
+impl GroupTable {
+    pub fn new(keys: Vec<SortKey>, spill: &SpillSpace) -> Self {
+        GroupTable {
+            keys,
+            numbers: KeyTable::default(),
+            groups: Groups::default(),
+            reservation: spill.reservation(),
+            overflow: None,
+            position: 0,
+            key: Vec::new(),
+            record: Vec::new(),
+            has_record: false,
+        }
+    }
+
+    /// Adds the current row.
+    #[inline]
+    pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
+        execution.encode_key(&self.keys, &mut self.key)?;
+        if let Some(overflow) = &mut self.overflow {
+            if let Some(group) = self.numbers.find(&self.key) {
+                return self.groups.advance(group, node, row, execution);
+            }
+            self.record.clear();
+            row.serialize(node, execution, &mut self.record)?;
+            return overflow.push(&self.key, |bytes| bytes.extend_from_slice(&self.record));
+        }
+        let (group, is_new) = self.numbers.insert(&self.key);
+        if is_new {
+            self.groups.push(node, row, execution)?;
+        }
+        self.groups.advance(group, node, row, execution)?;
+        if !self.reservation.try_resize(self.numbers.bytes() + self.groups.bytes()) {
+            (self.overflow, self.groups.is_full) = (Some(Sorter::new(&execution.state.spill, None)), true);
+            execution.record(node.header, |measured| measured.has_spilled = true);
+        }
+        Ok(())
+    }
+
+    /// The next complete group. It overwrites the input's registers.
+    pub fn next(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<Option<(&mut Groups, usize)>> {
+        if self.keys.is_empty() && self.groups.count == 0 {
+            execution.set_null(&node.input.output);
+            self.groups.push(node, row, execution)?;
+        }
+        if self.position == self.groups.count {
+            if !self.has_record {
+                self.read_record()?;
+            }
+            if !self.has_record {
+                return Ok(None);
+            }
+            self.collect_group(node, row, execution)?;
+        }
+        self.position += 1;
+        Ok(Some((&mut self.groups, self.position - 1)))
+    }
+
+    /// Replaces all groups by the next group of `overflow`.
+    fn collect_group(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        if self.groups.is_full {
+            (self.numbers, self.groups) = Default::default();
+            self.reservation.try_resize(0);
+        }
+        self.groups.clear();
+        self.position = 0;
+        loop {
+            execution.tick()?;
+            row.deserialize(node, execution, &self.record)?;
+            if self.groups.count == 0 {
+                self.groups.push(node, row, execution)?;
+            }
+            self.groups.advance(0, node, row, execution)?;
+            if !self.read_record()? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads a row of `overflow`. `true` if there is one, and it has the key of the last.
+    fn read_record(&mut self) -> SqlResult<bool> {
+        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::next)? else {
+            (self.overflow, self.has_record) = (None, false);
+            return Ok(false);
+        };
+        let continues = key == self.key;
+        key.clone_into(&mut self.key);
+        record.clone_into(&mut self.record);
+        self.has_record = true;
+        Ok(continues)
+    }
+}

@@ -1,0 +1,191 @@
+//! The first rows and the accumulators of numbered groups.
+//!
+//! Inputs that cannot be added at once wait in one sort for each call, ordered by group number and then by the call's own keys.
+//! This serves DISTINCT, ORDER BY and WITHIN GROUP, and also `array_agg` and its like once memory has run out.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    Value,
+    aggregate::{Accumulator, AggregateInput},
+    eval::value_bytes,
+};
+use planner::plan::{Aggregate, ColumnId};
+
+use crate::{
+    execution::{Execution, NodeRef},
+    operator::distinct::starts_group,
+    sorter::Sorter,
+};
+
+/// What an accumulator of a fixed size holds on the heap, on average.
+const ACCUMULATOR_HEAP_BYTES: usize = 96;
+
+/// The current input row, as far as the groups need it.
+pub(super) struct InputRow {
+    /// The registers that a group keeps from its first row.
+    columns: Vec<ColumnId>,
+    /// One for each call.
+    inputs: Vec<AggregateInput>,
+}
+
+impl InputRow {
+    pub fn new(node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<Self> {
+        let mut keeps_all = false;
+        for (_, call) in &node.calls {
+            keeps_all |= call.function(execution.runtime)?.has_direct_arguments();
+        }
+        Ok(InputRow {
+            columns: node
+                .input
+                .output
+                .iter()
+                .copied()
+                .filter(|column| keeps_all || node.header.output.contains(column))
+                .collect(),
+            inputs: node.calls.iter().map(|_| AggregateInput::default()).collect(),
+        })
+    }
+
+    #[inline]
+    pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
+        for ((_, call), input) in node.calls.iter().zip(&mut self.inputs) {
+            call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
+        }
+        Ok(())
+    }
+
+    pub fn serialize(&self, node: NodeRef<Aggregate>, execution: &Execution, bytes: &mut Vec<u8>) -> SqlResult<()> {
+        for ((_, call), input) in node.calls.iter().zip(&self.inputs) {
+            call.function(execution.runtime)?.serialize(input, &execution.state.registers, bytes);
+        }
+        execution.serialize(&self.columns, bytes);
+        Ok(())
+    }
+
+    pub fn deserialize(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        execution: &mut Execution,
+        mut bytes: &[u8],
+    ) -> SqlResult<()> {
+        for ((_, call), input) in node.calls.iter().zip(&mut self.inputs) {
+            input.deserialize(call.function(execution.runtime)?, &mut bytes)?;
+        }
+        execution.deserialize(&self.columns, bytes)
+    }
+}
+
+/// One call in one group.
+struct Slot {
+    accumulator: Accumulator,
+    /// How many of its inputs are in the call's sort.
+    waiting: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Groups {
+    pub count: usize,
+    /// Accumulators must not grow any more.
+    pub is_full: bool,
+    /// Group after group.
+    first_rows: Vec<Value>,
+    slots: Vec<Slot>,
+    /// By call.
+    sorters: Vec<Option<Sorter>>,
+    heap_bytes: usize,
+    key: Vec<u8>,
+}
+
+impl Groups {
+    pub fn clear(&mut self) {
+        self.first_rows.clear();
+        self.slots.clear();
+        self.sorters.clear();
+        (self.count, self.heap_bytes, self.is_full) = (0, 0, false);
+    }
+
+    /// An estimate of the memory, without the sorts.
+    pub fn bytes(&self) -> usize {
+        self.heap_bytes + self.first_rows.capacity() * size_of::<Value>() + self.slots.capacity() * size_of::<Slot>()
+    }
+
+    /// Starts the next group, with the current row as its first.
+    pub fn push(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &Execution) -> SqlResult<()> {
+        self.count += 1;
+        self.heap_bytes +=
+            node.calls.len() * ACCUMULATOR_HEAP_BYTES + execution.values(&row.columns).map(value_bytes).sum::<usize>();
+        self.first_rows.extend(execution.values(&row.columns).cloned());
+        for ((_, call), input) in node.calls.iter().zip(&row.inputs) {
+            let function = call.function(execution.runtime)?;
+            // `min` and `max` keep one input.
+            self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
+            self.slots.push(Slot { accumulator: function.start(), waiting: 0 });
+        }
+        Ok(())
+    }
+
+    /// Adds the current row to a group.
+    #[inline]
+    pub fn advance(
+        &mut self,
+        group: usize,
+        node: NodeRef<Aggregate>,
+        row: &InputRow,
+        execution: &Execution,
+    ) -> SqlResult<()> {
+        let (runtime, registers) = (execution.runtime, &execution.state.registers);
+        for (at, ((_, call), input)) in node.calls.iter().zip(&row.inputs).enumerate() {
+            let (function, slot) = (call.function(runtime)?, &mut self.slots[group * node.calls.len() + at]);
+            let Some(values) = function.values(input, registers) else { continue };
+            let grows = function.is_unbounded();
+            if function.sort_keys.is_empty() && !(grows && self.is_full) {
+                self.heap_bytes += if grows { size_of_val(values) + heap_bytes_of(values) } else { 0 };
+                function.advance(&mut slot.accumulator, values, runtime)?;
+                continue;
+            }
+            slot.waiting += 1;
+            self.key.clear();
+            self.key.extend_from_slice(&(group as u32).to_be_bytes());
+            function.sort_keys.iter().try_for_each(|(at, order)| order.encode(&values[*at], runtime, &mut self.key))?;
+            self.sorters.resize_with(node.calls.len(), || None);
+            let sorter = self.sorters[at].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
+            sorter.push(&self.key, |bytes| function.serialize(input, registers, bytes))?;
+        }
+        Ok(())
+    }
+
+    /// Exchanges the registers with the group's first row.
+    pub fn swap_first_row(&mut self, group: usize, row: &InputRow, execution: &mut Execution) {
+        for (column, value) in row.columns.iter().zip(&mut self.first_rows[group * row.columns.len()..]) {
+            std::mem::swap(&mut execution.state.registers[column.index()], value);
+        }
+    }
+
+    /// Assigns the results of a group whose first row is in the registers. Groups are finished in the order of their numbers.
+    pub fn finish(&mut self, group: usize, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
+        let runtime = execution.runtime;
+        for (at, (column, call)) in node.calls.iter().enumerate() {
+            let (function, Slot { accumulator, waiting }) =
+                (call.function(runtime)?, &mut self.slots[group * node.calls.len() + at]);
+            function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
+            if let Some(Some(sorter)) = self.sorters.get_mut(at) {
+                execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+                let (mut last_key, mut input) = (None, AggregateInput::default());
+                for _ in 0..*waiting {
+                    execution.tick()?;
+                    let (key, mut bytes) = sorter.next()?.ok_or_else(|| SqlError::internal("a sort has lost a row"))?;
+                    if !function.is_distinct || starts_group(&mut last_key, key) {
+                        input.deserialize(function, &mut bytes)?;
+                        function.advance(accumulator, function.values(&input, &[]).unwrap_or_default(), runtime)?;
+                    }
+                }
+            }
+            execution.set(*column, accumulator.finish(runtime)?);
+        }
+        Ok(())
+    }
+}
+
+fn heap_bytes_of(values: &[Value]) -> usize {
+    values.iter().map(value_bytes).sum()
+}

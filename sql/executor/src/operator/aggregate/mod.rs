@@ -1,0 +1,163 @@
+//! GROUP BY, grouping sets and aggregate functions (PostgreSQL manual, 7.2.3 and 7.2.4).
+//!
+//! Sorted input is aggregated one group at a time. Other input is read once into one hash table for each grouping set.
+//! Either way the arguments of a call are evaluated once for each row, and a group sees its rows in the order of the input.
+
+mod group_table;
+mod groups;
+
+use catalog::error::SqlResult;
+use pg::Value;
+use planner::plan::{Aggregate, GroupingSets};
+
+use super::distinct::starts_group;
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use group_table::GroupTable;
+use groups::{Groups, InputRow};
+
+#[derive(Default)]
+pub(super) struct AggregateState {
+    input: Input,
+    row: Option<InputRow>,
+    /// The one open group of sorted input.
+    group: Groups,
+    key: Vec<u8>,
+    last_key: Option<Vec<u8>>,
+    /// The input stands on the first row of the next group, and `group` holds what the last result has overwritten of it.
+    has_next_group: bool,
+    is_started: bool,
+    /// The tables that still have groups, each with the number of its grouping set. The last comes first.
+    tables: Vec<(usize, GroupTable)>,
+}
+
+impl Operator for AggregateState {
+    type Node = Aggregate;
+
+    fn rescan(&mut self, node: NodeRef<Aggregate>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        (self.last_key, self.has_next_group, self.is_started) = (None, false, false);
+        self.tables.clear();
+        self.input.rescan(input_demand(node, demand));
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
+        let mut row = self.row.take().map_or_else(|| InputRow::new(node, execution), Ok)?;
+        let has_group = match node.grouping_sets.is_none() && (node.is_sorted || node.keys.is_empty()) {
+            true => self.next_sorted(node, &mut row, execution),
+            false => self.next_hashed(node, &mut row, execution),
+        };
+        (self.row, self.is_started) = (Some(row), true);
+        has_group
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution, demand: Demand) {
+        self.input.prefetch(&node.input, execution, input_demand(node, demand));
+    }
+}
+
+fn input_demand(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
+    let rows_per_group = (node.input.estimate.rows / node.header.estimate.rows.max(1.0)).max(1.0);
+    match demand.rows() {
+        Some(groups) if node.is_sorted && !node.keys.is_empty() => {
+            Demand::About((groups as f64 * rows_per_group + 1.0) as u64)
+        }
+        _ => Demand::All,
+    }
+}
+
+impl AggregateState {
+    fn next_sorted(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        if !self.is_started {
+            self.has_next_group = self.input.next(&node.input, execution)?;
+        } else if self.has_next_group {
+            self.group.swap_first_row(0, row, execution);
+        }
+        if !self.has_next_group && (self.is_started || !node.keys.is_empty()) {
+            return Ok(false);
+        }
+        if !self.is_started {
+            self.key_changes(node, execution)?;
+        }
+        self.group.clear();
+        self.group.push(node, row, execution)?;
+        while self.has_next_group {
+            row.evaluate(node, execution)?;
+            self.group.advance(0, node, row, execution)?;
+            self.has_next_group = self.input.next(&node.input, execution)?;
+            if self.has_next_group && self.key_changes(node, execution)? {
+                break;
+            }
+        }
+        self.group.swap_first_row(0, row, execution);
+        self.group.finish(0, node, execution).map(|()| true)
+    }
+
+    #[inline]
+    fn key_changes(&mut self, node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<bool> {
+        if node.keys.is_empty() {
+            return Ok(false);
+        }
+        execution.encode_key(&node.keys, &mut self.key)?;
+        Ok(starts_group(&mut self.last_key, &self.key))
+    }
+
+    fn next_hashed(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        if !self.is_started {
+            self.fill_tables(node, row, execution)?;
+        }
+        while let Some((set, table)) = self.tables.last_mut() {
+            let Some((groups, group)) = table.next(node, row, execution)? else {
+                self.tables.pop();
+                continue;
+            };
+            groups.swap_first_row(group, row, execution);
+            if let Some(sets) = &node.grouping_sets {
+                enter_set(node, sets, *set, execution);
+            }
+            return groups.finish(group, node, execution).map(|()| true);
+        }
+        Ok(false)
+    }
+
+    fn fill_tables(
+        &mut self,
+        node: NodeRef<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        let keys_of = |set: &Vec<usize>| set.iter().map(|at| node.keys[*at].clone()).collect();
+        let sets = node
+            .grouping_sets
+            .as_ref()
+            .map_or_else(|| vec![node.keys.clone()], |all| all.sets.iter().map(keys_of).collect());
+        self.tables =
+            sets.into_iter().map(|keys| GroupTable::new(keys, &execution.state.spill)).enumerate().rev().collect();
+        while self.input.next(&node.input, execution)? {
+            row.evaluate(node, execution)?;
+            self.tables.iter_mut().try_for_each(|(_, table)| table.add(node, row, execution))?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes the keys outside of a grouping set NULL, and assigns the calls of GROUPING.
+fn enter_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
+    let set = &sets.sets[number];
+    for key in node.keys.iter().filter(|key| set.iter().all(|at| node.keys[*at].column != key.column)) {
+        execution.set(key.column, Value::Null);
+    }
+    for (column, arguments) in &sets.groupings {
+        execution
+            .set(*column, Value::Int4(arguments.iter().fold(0, |mask, at| 2 * mask + i32::from(!set.contains(at)))));
+    }
+}

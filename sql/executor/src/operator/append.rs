@@ -1,0 +1,74 @@
+//! UNION ALL, partitions and inheritance children: one branch after another, or merged in order.
+
+use std::{cmp::Reverse, collections::BinaryHeap};
+
+use catalog::error::SqlResult;
+use planner::plan::Append;
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+
+/// The first unread row of a branch.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct BranchHead {
+    key: Vec<u8>,
+    branch: usize,
+    row: Vec<u8>,
+}
+
+#[derive(Default)]
+pub(super) struct AppendState {
+    inputs: Vec<Input>,
+    /// The branches to read from next, last first.
+    pending: Vec<usize>,
+    heads: BinaryHeap<Reverse<BranchHead>>,
+}
+
+impl Operator for AppendState {
+    type Node = Append;
+
+    fn rescan(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.inputs.resize_with(node.branches.len(), Input::default);
+        self.pending = surviving(&node, execution)?;
+        self.pending.reverse();
+        self.pending.iter().for_each(|branch| self.inputs[*branch].rescan(demand));
+        self.heads.clear();
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Append>, execution: &mut Execution) -> SqlResult<bool> {
+        while let Some(&at) = self.pending.last() {
+            let branch = &node.branches[at];
+            if self.inputs[at].next(&branch.node, execution)? {
+                execution.copy_from(branch, node.columns.iter().copied());
+                if node.merge_keys.is_empty() {
+                    return Ok(true);
+                }
+                let mut head = BranchHead { branch: at, ..BranchHead::default() };
+                execution.encode_key(&node.merge_keys, &mut head.key)?;
+                execution.serialize(&branch.node.output, &mut head.row);
+                self.heads.push(Reverse(head));
+            }
+            self.pending.pop();
+        }
+        let Some(Reverse(head)) = self.heads.pop() else { return Ok(false) };
+        let branch = &node.branches[head.branch];
+        execution.deserialize(&branch.node.output, &head.row)?;
+        execution.copy_from(branch, node.columns.iter().copied());
+        self.pending.push(head.branch);
+        Ok(true)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) {
+        self.inputs.resize_with(node.branches.len(), Input::default);
+        for at in surviving(&node, execution).unwrap_or_default() {
+            self.inputs[at].prefetch(&node.branches[at].node, execution, demand);
+        }
+    }
+}
+
+fn surviving(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
+    match &node.pruning {
+        Some(pruning) => pruning.surviving(execution),
+        None => Ok((0..node.branches.len()).collect()),
+    }
+}

@@ -1,0 +1,81 @@
+//! The rows of a query block from the columnar engine, or from the block's row plan where the engine gives up.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use catalog::error::SqlResult;
+use pg::Value;
+use planner::plan::{ColumnarInput, ColumnarRun, ColumnarScan};
+use table::read::arrow_values::values_of;
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+
+/// Rows that become values at a time. They stay in the processor's cache.
+const CHUNK_ROWS: usize = 512;
+
+#[derive(Default)]
+pub(crate) struct ColumnarState {
+    /// `None` while the row plan runs.
+    run: Option<Box<dyn ColumnarRun>>,
+    row_plan: Input,
+    has_given_up: bool,
+    /// The rows of the last batch that are not in `chunk` yet.
+    rest: Option<RecordBatch>,
+    /// The next `chunk_rows` values of each column.
+    chunk: Vec<std::vec::IntoIter<Value>>,
+    chunk_rows: usize,
+}
+
+/// The engine's operators for the current arguments. An argument that fails is left to the row plan, which may not need it.
+pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
+    let Ok(arguments) = scan.arguments.iter().map(|argument| execution.eval(argument)).collect() else {
+        return execution.backend.check_interrupts().map(|()| None);
+    };
+    let (reader, space) = (execution.state.reader.clone(), execution.state.spill.clone());
+    // A transaction that holds rows keeps its priority, because others may wait for it.
+    let yields = reader.main().write_count() == 0 && execution.backend.has_busy_neighbours();
+    let facts = Arc::new(pg::Facts::clone(execution.runtime.facts));
+    execution.backend.wait(scan.plan.open(ColumnarInput { arguments, reader, facts, space, yields }))
+}
+
+impl Operator for ColumnarState {
+    type Node = ColumnarScan;
+
+    fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        (self.run, self.rest, self.chunk_rows) = (None, None, 0);
+        if !self.has_given_up
+            && let Some(mut run) = open(&node, execution)?
+        {
+            let has_started = execution.wait(run.start())?;
+            execution.record(node.header, |measured| measured.columnar = Some(run.explain()));
+            self.run = has_started.then_some(run);
+        }
+        self.has_given_up = self.run.is_none();
+        self.row_plan.rescan(demand);
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(run) = &mut self.run else { return self.row_plan.next(&node.row_plan, execution) };
+        while self.chunk_rows == 0 {
+            if self.rest.is_none() {
+                self.rest = execution.wait(run.next_batch())?;
+            }
+            let Some(batch) = self.rest.take() else {
+                execution.record(node.header, |measured| measured.columnar = Some(run.explain()));
+                self.run = None;
+                return Ok(false);
+            };
+            let rows = batch.num_rows().min(CHUNK_ROWS);
+            let columns = batch.columns().iter().zip(run.column_types());
+            self.chunk = columns
+                .map(|(column, of)| values_of(&column.slice(0, rows), *of).map(Vec::into_iter))
+                .collect::<SqlResult<_>>()?;
+            (self.chunk_rows, self.rest) =
+                (rows, (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows)));
+        }
+        self.chunk_rows -= 1;
+        execution.assign(&node.columns, self.chunk.iter_mut().filter_map(Iterator::next));
+        Ok(true)
+    }
+}

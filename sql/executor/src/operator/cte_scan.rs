@@ -1,0 +1,26 @@
+//! One reader of a WITH query.
+
+use catalog::error::SqlResult;
+use planner::plan::CteScan;
+use table::spill::RecordCursor;
+
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct CteScanState {
+    position: RecordCursor,
+}
+
+impl Operator for CteScanState {
+    type Node = CteScan;
+
+    fn rescan(&mut self, node: NodeRef<CteScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.position = RecordCursor::default();
+        execution.open_cte(node.cte, demand);
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<CteScan>, execution: &mut Execution) -> SqlResult<bool> {
+        execution.read_cte(node.cte, &mut self.position, &node.columns)
+    }
+}

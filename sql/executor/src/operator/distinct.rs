@@ -1,0 +1,76 @@
+//! DISTINCT, DISTINCT ON and UNION: the first row of each key.
+//!
+//! Unsorted rows stream through a hash table. Once it may not grow, rows with unknown keys are sorted, and follow at the end.
+
+use catalog::error::SqlResult;
+use planner::plan::Distinct;
+use table::spill::Reservation;
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    hash_table::KeyTable,
+    sorter::Sorter,
+};
+
+#[derive(Default)]
+pub(super) struct DistinctState {
+    input: Input,
+    key: Vec<u8>,
+    last_key: Option<Vec<u8>>,
+    known_keys: KeyTable,
+    reservation: Option<Reservation>,
+    overflow: Option<Sorter>,
+}
+
+impl Operator for DistinctState {
+    type Node = Distinct;
+
+    fn rescan(&mut self, _: NodeRef<Distinct>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        *self = DistinctState { input: std::mem::take(&mut self.input), ..Self::default() };
+        self.input.rescan(demand.loose());
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
+        while self.input.next(&node.input, execution)? {
+            execution.encode_key(&node.keys, &mut self.key)?;
+            if node.is_sorted {
+                if starts_group(&mut self.last_key, &self.key) {
+                    return Ok(true);
+                }
+            } else if let Some(overflow) = &mut self.overflow {
+                if self.known_keys.find(&self.key).is_none() {
+                    overflow.push(&self.key, |row| execution.serialize(&node.header.output, row))?;
+                }
+            } else if self.known_keys.insert(&self.key).1 {
+                let spill = &execution.state.spill;
+                if !self.reservation.get_or_insert_with(|| spill.reservation()).try_resize(self.known_keys.bytes()) {
+                    self.overflow = Some(Sorter::new(spill, None));
+                    execution.record(node.header, |measured| measured.has_spilled = true);
+                }
+                return Ok(true);
+            }
+        }
+        let Some(overflow) = &mut self.overflow else { return Ok(false) };
+        while let Some((key, row)) = overflow.next()? {
+            execution.tick()?;
+            if starts_group(&mut self.last_key, key) {
+                return execution.deserialize(&node.header.output, row).map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Distinct>, execution: &mut Execution, demand: Demand) {
+        self.input.prefetch(&node.input, execution, demand.loose());
+    }
+}
+
+/// Whether a key of sorted rows differs from the last one, which it then replaces.
+pub(super) fn starts_group(last_key: &mut Option<Vec<u8>>, key: &[u8]) -> bool {
+    let differs = last_key.as_deref() != Some(key);
+    if differs {
+        key.clone_into(last_key.get_or_insert_default());
+    }
+    differs
+}

@@ -1,0 +1,41 @@
+//! Conditions that no scan or join tests.
+
+use catalog::error::SqlResult;
+use planner::plan::Filter;
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct FilterState {
+    input: Input,
+    /// A one-time condition has failed.
+    is_empty: bool,
+}
+
+impl Operator for FilterState {
+    type Node = Filter;
+
+    fn rescan(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.is_empty = node.is_one_time && !execution.passes(&node.conditions)?;
+        self.input.rescan(input_demand(&node, demand));
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Filter>, execution: &mut Execution) -> SqlResult<bool> {
+        while !self.is_empty && self.input.next(&node.input, execution)? {
+            if node.is_one_time || execution.passes(&node.conditions)? {
+                return Ok(true);
+            }
+            execution.record(node.header, |measured| measured.removed_rows += 1);
+        }
+        Ok(false)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) {
+        self.input.prefetch(&node.input, execution, input_demand(&node, demand));
+    }
+}
+
+fn input_demand(node: &Filter, demand: Demand) -> Demand {
+    if node.is_one_time { demand } else { demand.loose() }
+}

@@ -1,0 +1,69 @@
+//! Functions in FROM (PostgreSQL manual, 7.2.1.4).
+
+use catalog::error::SqlResult;
+use pg::{
+    Value,
+    eval::{SetCall, SetRows},
+};
+use planner::plan::{ColumnId, FunctionScan};
+
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct FunctionScanState {
+    calls: RunningCalls,
+    ordinality: i64,
+}
+
+impl Operator for FunctionScanState {
+    type Node = FunctionScan;
+
+    fn rescan(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+        self.ordinality = 0;
+        self.calls.start(node.calls.iter().map(|(call, _)| call), execution)
+    }
+
+    fn next(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution) -> SqlResult<bool> {
+        self.ordinality += 1;
+        if let Some(column) = node.ordinality {
+            execution.set(column, Value::Int8(self.ordinality));
+        }
+        self.calls.next(node.calls.iter().map(|(_, columns)| &columns[..]), execution)
+    }
+}
+
+/// Set-returning calls that run side by side. A call that has ended gives NULL until all have ended.
+#[derive(Default)]
+pub(super) struct RunningCalls {
+    calls: Vec<Option<SetRows>>,
+    row: Vec<Value>,
+}
+
+impl RunningCalls {
+    pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
+        self.calls.clear();
+        for call in calls {
+            self.calls.push(Some(call.start(execution).map_err(|error| execution.error(error))?));
+        }
+        Ok(())
+    }
+
+    /// Assigns the next values to the registers of each call.
+    pub fn next<'a>(
+        &mut self,
+        registers: impl Iterator<Item = &'a [ColumnId]>,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        for (call, columns) in self.calls.iter_mut().zip(registers) {
+            if let Some(rows) = call
+                && rows.next(execution, &mut self.row).map_err(|error| execution.error(error))?
+            {
+                execution.assign(columns, self.row.drain(..));
+            } else {
+                *call = None;
+                execution.set_null(columns);
+            }
+        }
+        Ok(self.calls.iter().any(Option::is_some))
+    }
+}

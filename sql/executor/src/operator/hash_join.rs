@@ -1,0 +1,323 @@
+//! Hash joins of all types.
+//!
+//! If the inner side outgrows its memory, both sides are partitioned to disk by their keys (the Grace hash join: Kitsuregawa, Tanaka
+//! and Moto-oka, 1983). A partition that is still too large is loaded in chunks, and its outer rows are read once for each chunk.
+//! So any number of equal keys fits.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use catalog::error::SqlResult;
+use pg::{Value, eval};
+use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, Scalar};
+use table::spill::{RecordCursor, RecordStore, Reservation};
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator, OuterValues},
+    hash_table::KeyTable,
+    sorter::{pack, unpack},
+};
+
+/// Each partition has two files with their buffers.
+const PARTITIONS: u64 = 32;
+
+#[derive(Clone, Copy, Default)]
+enum Phase {
+    /// The next outer row is due.
+    #[default]
+    Outer,
+    /// The next inner row with the outer row's key is due.
+    Probe(Option<usize>),
+    /// Inner rows without a match are due, from this one on.
+    UnmatchedInner(usize),
+}
+
+#[derive(Default)]
+pub(super) struct HashJoinState {
+    outer: Input,
+    inner: Input,
+    table: JoinTable,
+    /// What `table` was built for, if it holds the whole inner side.
+    built_for: OuterValues,
+    /// The unfinished partitions, the current one last; `None` for a join in memory.
+    partitions: Option<Vec<Partition>>,
+    phase: Phase,
+    /// The outer registers hold a row that has not probed yet.
+    has_first_row: bool,
+    has_match: bool,
+    key: Vec<u8>,
+}
+
+impl Operator for HashJoinState {
+    type Node = HashJoin;
+
+    fn rescan(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.phase = Phase::Outer;
+        self.outer.rescan(demand.loose());
+        if self.partitions.take().is_some() {
+            (self.table, self.built_for) = Default::default();
+        }
+        // As in PostgreSQL, a cheap look at the outer side may save the build.
+        let looks_first =
+            !keeps_inner(&node) && (keeps_outer(&node) || node.outer.estimate.startup < node.inner.estimate.total);
+        self.has_first_row = looks_first && self.outer.next(&node.outer, execution)?;
+        if looks_first && !self.has_first_row {
+            return Ok(());
+        }
+        let is_plain =
+            |key: &JoinKey| eval::as_column(key.inner.expr()).is_some_and(|column| node.inner.output.contains(&column));
+        let source = if node.keys.iter().all(is_plain) { &node.inner } else { node.header };
+        if self.built_for.update(&source.outer_columns, execution) || !source.is_repeatable {
+            self.build(&node, execution)?;
+            execution.record(node.header, |measured| measured.has_spilled |= self.partitions.is_some());
+        } else if keeps_inner(&node) {
+            self.table.rows.iter_mut().for_each(|row| row.has_match = false);
+        }
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution) -> SqlResult<bool> {
+        loop {
+            execution.tick()?;
+            match self.phase {
+                Phase::Outer => self.phase = self.next_outer(&node, execution)?,
+                Phase::Probe(Some(row)) => {
+                    self.phase = Phase::Probe(self.table.rows[row].next);
+                    self.table.assign(row, &node.inner.output, execution);
+                    if !execution.passes(&node.conditions)? {
+                        execution.record(node.header, |measured| measured.removed_rows += 1);
+                        continue;
+                    }
+                    (self.has_match, self.table.rows[row].has_match) = (true, true);
+                    if stops_at_match(&node) {
+                        self.phase = Phase::Probe(None);
+                    }
+                    if node.join_type != JoinType::Anti {
+                        return Ok(true);
+                    }
+                }
+                Phase::Probe(None) => {
+                    self.phase = Phase::Outer;
+                    let partition = self.partitions.as_mut().and_then(|partitions| partitions.last_mut());
+                    let is_final = partition.is_none_or(|partition| partition.end_outer_row(self.has_match));
+                    if is_final && !self.has_match && keeps_outer(&node) {
+                        execution.set_null(&node.inner.output);
+                        return Ok(true);
+                    }
+                }
+                Phase::UnmatchedInner(row) if keeps_inner(&node) && row < self.table.rows.len() => {
+                    self.phase = Phase::UnmatchedInner(row + 1);
+                    if !self.table.rows[row].has_match {
+                        execution.set_null(&node.outer.output);
+                        self.table.assign(row, &node.inner.output, execution);
+                        return Ok(true);
+                    }
+                }
+                Phase::UnmatchedInner(_) => match self.load_chunk(&node, execution)? {
+                    true => self.phase = Phase::Outer,
+                    false => return Ok(false),
+                },
+            }
+        }
+    }
+
+    fn prefetch(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution, demand: Demand) {
+        self.outer.prefetch(&node.outer, execution, demand.loose());
+    }
+}
+
+impl HashJoinState {
+    fn build(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
+        self.table = JoinTable::default();
+        self.inner.rescan(Demand::All);
+        while self.next_inner(node, execution)? {
+            if !self.table.insert(&self.key, &node.inner.output, execution) {
+                return self.spill(node, execution);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads an inner row that may be yielded, and its key.
+    fn next_inner(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
+        while self.inner.next(&node.inner, execution)? {
+            encode_key(node, |key| &key.inner, &mut self.key, execution)?;
+            if !self.key.is_empty() || keeps_inner(node) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes the table and the rest of both inputs to partitions.
+    fn spill(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
+        let files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
+        let (mut inner, mut outer, mut record) = (files(), files(), Vec::new());
+        let mut write = |files: &mut [RecordStore], key: &[u8], side: &[ColumnId], execution: &Execution| {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(key);
+            record.clear();
+            pack(key, &mut record);
+            execution.serialize(side, &mut record);
+            files[(hasher.finish() % PARTITIONS) as usize].push(&record)
+        };
+        for (at, row) in self.table.rows.iter().enumerate() {
+            self.table.assign(at, &node.inner.output, execution);
+            write(&mut inner, self.table.keys.key(row.key), &node.inner.output, execution)?;
+        }
+        self.table = JoinTable::default();
+        while self.next_inner(node, execution)? {
+            write(&mut inner, &self.key, &node.inner.output, execution)?;
+        }
+        while std::mem::take(&mut self.has_first_row) || self.outer.next(&node.outer, execution)? {
+            encode_key(node, |key| &key.outer, &mut self.key, execution)?;
+            write(&mut outer, &self.key, &node.outer.output, execution)?;
+        }
+        self.partitions = Some(inner.into_iter().zip(outer).map(Partition::new).collect());
+        self.load_chunk(node, execution).map(drop)
+    }
+
+    /// Fills the table with the next inner rows from disk. `false` when the join has ended.
+    fn load_chunk(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(partitions) = &mut self.partitions else { return Ok(false) };
+        self.table = JoinTable::default();
+        partitions.pop_if(|partition| partition.is_last_chunk);
+        let Some(partition) = partitions.last_mut() else { return Ok(false) };
+        (partition.outer_position, partition.outer_row) = Default::default();
+        while let Some(record) = partition.inner.read(&mut partition.inner_position)? {
+            let (key, row) = unpack(record)?;
+            execution.tick()?;
+            execution.deserialize(&node.inner.output, row)?;
+            if !self.table.insert(key, &node.inner.output, execution) {
+                return Ok(true);
+            }
+        }
+        partition.is_last_chunk = true;
+        Ok(true)
+    }
+
+    fn next_outer(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<Phase> {
+        let end = Ok(Phase::UnmatchedInner(0));
+        if self.table.rows.is_empty() && !keeps_outer(node) {
+            return end;
+        }
+        if let Some(partition) = self.partitions.as_mut().and_then(|partitions| partitions.last_mut()) {
+            let Some(record) = partition.outer.read(&mut partition.outer_position)? else { return end };
+            let (key, row) = unpack(record)?;
+            execution.deserialize(&node.outer.output, row)?;
+            self.has_match = partition.outer_matches.get(partition.outer_row) == Some(&true);
+            return Ok(Phase::Probe(self.table.first_row(key).filter(|_| !(self.has_match && stops_at_match(node)))));
+        }
+        if !std::mem::take(&mut self.has_first_row) && !self.outer.next(&node.outer, execution)? {
+            return end;
+        }
+        self.has_match = false;
+        encode_key(node, |key| &key.outer, &mut self.key, execution)?;
+        Ok(Phase::Probe(self.table.first_row(&self.key)))
+    }
+}
+
+fn keeps_outer(node: &HashJoin) -> bool {
+    matches!(node.join_type, JoinType::Left | JoinType::Full | JoinType::Anti)
+}
+
+fn keeps_inner(node: &HashJoin) -> bool {
+    matches!(node.join_type, JoinType::Right | JoinType::Full)
+}
+
+fn stops_at_match(node: &HashJoin) -> bool {
+    matches!(node.join_type, JoinType::Semi | JoinType::Anti)
+}
+
+/// The key is empty if and only if a part is NULL. Such a key matches nothing.
+fn encode_key(
+    node: &HashJoin,
+    side: fn(&JoinKey) -> &Scalar,
+    bytes: &mut Vec<u8>,
+    execution: &mut Execution,
+) -> SqlResult<()> {
+    bytes.clear();
+    bytes.push(1);
+    for key in &node.keys {
+        if !execution.encode_part(side(key), &key.order, bytes)? {
+            bytes.clear();
+            break;
+        }
+    }
+    Ok(())
+}
+
+struct InnerRow {
+    key: usize,
+    /// The next row with the same key.
+    next: Option<usize>,
+    has_match: bool,
+}
+
+/// The inner rows that are in memory.
+#[derive(Default)]
+struct JoinTable {
+    keys: KeyTable,
+    /// The first and the last row of each key.
+    chains: Vec<(usize, usize)>,
+    rows: Vec<InnerRow>,
+    /// The columns of all rows, one row after another.
+    values: Vec<Value>,
+    row_bytes: usize,
+    reservation: Option<Reservation>,
+}
+
+impl JoinTable {
+    /// Adds the current row. `false` if the table is full with it.
+    fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
+        let (row, (key, is_new)) = (self.rows.len(), self.keys.insert(key));
+        match is_new {
+            true => self.chains.push((row, row)),
+            false => self.rows[std::mem::replace(&mut self.chains[key].1, row)].next = Some(row),
+        }
+        self.rows.push(InnerRow { key, next: None, has_match: false });
+        self.values.extend(execution.values(columns).cloned());
+        self.row_bytes += size_of::<InnerRow>() + execution.values(columns).map(eval::value_bytes).sum::<usize>();
+        let bytes = self.keys.bytes()
+            + self.row_bytes
+            + size_of_val(&self.chains[..])
+            + self.values.capacity() * size_of::<Value>();
+        self.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes)
+    }
+
+    fn first_row(&self, key: &[u8]) -> Option<usize> {
+        self.keys.find(key).filter(|_| !key.is_empty()).map(|key| self.chains[key].0)
+    }
+
+    fn assign(&self, row: usize, columns: &[ColumnId], execution: &mut Execution) {
+        execution.assign(columns, self.values[row * columns.len()..].iter().cloned());
+    }
+}
+
+/// The rows of both sides whose keys hash alike.
+struct Partition {
+    inner: RecordStore,
+    inner_position: RecordCursor,
+    is_last_chunk: bool,
+    outer: RecordStore,
+    outer_position: RecordCursor,
+    outer_row: usize,
+    /// Which outer rows have had a match in an earlier chunk.
+    outer_matches: Vec<bool>,
+}
+
+impl Partition {
+    fn new((inner, outer): (RecordStore, RecordStore)) -> Self {
+        let (inner_position, outer_position, outer_matches) = Default::default();
+        Partition { inner, inner_position, is_last_chunk: false, outer, outer_position, outer_row: 0, outer_matches }
+    }
+
+    /// `true` if no later chunk can match the row.
+    fn end_outer_row(&mut self, has_match: bool) -> bool {
+        self.outer_row += 1;
+        if has_match && !self.is_last_chunk {
+            self.outer_matches.resize(self.outer_matches.len().max(self.outer_row), false);
+            self.outer_matches[self.outer_row - 1] = true;
+        }
+        self.is_last_chunk
+    }
+}

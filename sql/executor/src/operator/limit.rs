@@ -1,0 +1,76 @@
+//! OFFSET, LIMIT and WITH TIES.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::tree::ExprKind;
+use planner::plan::{Limit, Scalar};
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct LimitState {
+    input: Input,
+    to_skip: u64,
+    /// `None`: no limit.
+    to_yield: Option<u64>,
+    /// WITH TIES: the key of the last row within the limit.
+    last_key: Option<Vec<u8>>,
+    key: Vec<u8>,
+}
+
+impl Operator for LimitState {
+    type Node = Limit;
+
+    fn rescan(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        (self.to_skip, self.to_yield) = bounds(&node, execution)?;
+        self.last_key = None;
+        self.input.rescan(input_demand(&node, (self.to_skip, self.to_yield), demand));
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Limit>, execution: &mut Execution) -> SqlResult<bool> {
+        if self.to_yield == Some(0) {
+            if self.last_key.is_none() || !self.input.next(&node.input, execution)? {
+                return Ok(false);
+            }
+            execution.encode_key(&node.ties, &mut self.key)?;
+            return Ok(self.last_key.as_ref() == Some(&self.key));
+        }
+        for _ in 0..=std::mem::take(&mut self.to_skip) {
+            if !self.input.next(&node.input, execution)? {
+                return Ok(false);
+            }
+        }
+        self.to_yield = self.to_yield.map(|rows| rows - 1);
+        if self.to_yield == Some(0) && !node.ties.is_empty() {
+            execution.encode_key(&node.ties, self.last_key.insert(Vec::new()))?;
+        }
+        Ok(true)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) {
+        let is_plain = |bound: &Scalar| matches!(bound.expr().kind, ExprKind::Const(_) | ExprKind::Param(_));
+        if node.offset.iter().chain(&node.count).all(is_plain)
+            && let Ok(bounds) = bounds(&node, execution)
+        {
+            self.input.prefetch(&node.input, execution, input_demand(&node, bounds, demand));
+        }
+    }
+}
+
+/// The values of OFFSET and LIMIT. 2201X and 2201W for negative ones.
+fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
+    let mut value = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
+        let Some(bound) = bound else { return Ok(None) };
+        let rows = execution.eval(bound)?.as_i64().map(u64::try_from).transpose();
+        rows.map_err(|_| SqlError::new(SqlState(code), format!("{clause} must not be negative")))
+    };
+    Ok((value(&node.offset, "OFFSET", "2201X")?.unwrap_or(0), value(&node.count, "LIMIT", "2201W")?))
+}
+
+fn input_demand(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
+    match count {
+        Some(count) if node.ties.is_empty() => Demand::AtMost(offset + count),
+        Some(count) => Demand::About(offset + count + 1),
+        None => demand.rows().map_or(Demand::All, |rows| Demand::About(rows.saturating_add(offset))),
+    }
+}

@@ -1,0 +1,153 @@
+//! FOR UPDATE and its kin (PostgreSQL manual, 13.2.1 and 13.3.2).
+//!
+//! Rows are locked in the order in which they come, and no more of them than the reader is sure to ask for. One request locks a
+//! batch up to the first row that has to be waited for.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult};
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode};
+use pg::tree::{Strength, WaitPolicy};
+use planner::plan::{LockRows, LockedTable};
+use table::write::locking::{RowVersion, lock_error};
+
+use super::row_buffer::{BATCH_ROWS, RowBuffer, recheck, row_address};
+use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
+
+#[derive(Default)]
+pub(super) struct LockRowsState {
+    rows: RowBuffer,
+    /// For each of the next rows and each table in turn, the answer of a batch. `None`: it is still to be asked for.
+    locked: VecDeque<Option<LockedRow>>,
+    /// How many more rows the reader will ask for.
+    wanted: u64,
+    /// The rows of the next request. It shrinks after a wait.
+    window: usize,
+}
+
+impl Operator for LockRowsState {
+    type Node = LockRows;
+
+    fn rescan(&mut self, node: NodeRef<LockRows>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.rows.rescan(demand.loose());
+        self.locked.clear();
+        self.window = BATCH_ROWS;
+        self.wanted = match demand {
+            Demand::All if node.is_batched => u64::MAX,
+            Demand::AtMost(rows) if node.is_batched => rows,
+            _ => 0,
+        };
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
+        let session = execution.write_session()?;
+        loop {
+            if self.locked.is_empty() && self.wanted > 1 {
+                self.lock_batch(&node, &session, execution)?;
+            }
+            if !self.rows.next(&node.input, execution)? {
+                return Ok(false);
+            }
+            if self.lock_current(&node, &session, execution)? {
+                self.wanted = self.wanted.saturating_sub(1);
+                return Ok(true);
+            }
+        }
+    }
+}
+
+impl LockRowsState {
+    fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
+        let count = self.wanted.min(self.window as u64) as usize;
+        self.rows.fill(&node.input, execution, count);
+        let (mut wanted, mut places) = (Vec::new(), Vec::new());
+        let parts = self.rows.len().min(count) * node.tables.len();
+        for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
+            let value = |column| self.rows.value(&node.input, place / node.tables.len(), column);
+            if let Some((oid, key)) = row_address(value(table.row.table_oid), value(table.row.key))
+                && table.members.get(&oid).is_some_and(|member| !session.reader.is_unpublished(member.storage_id))
+            {
+                wanted.push((key, mode(table)));
+                places.push(place);
+            }
+        }
+        self.locked.resize(parts, None);
+        if wanted.len() < 2 {
+            return Ok(());
+        }
+        let txn = session.reader.main();
+        let rows = match &node.tables[..] {
+            [only] if only.wait == WaitPolicy::Skip => {
+                let keys: Vec<Bytes> = wanted.into_iter().map(|(key, _)| key).collect();
+                execution.wait(txn.lock_rows(&keys, &request(only, session)))?
+            }
+            _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &wanted, false))?,
+        };
+        // The batch ends with the row that is in the way.
+        let row_count = places.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
+        self.locked.truncate(row_count * node.tables.len());
+        self.window = BATCH_ROWS.min(2 * row_count);
+        places.into_iter().zip(rows).for_each(|(place, row)| self.locked[place] = Some(row));
+        Ok(())
+    }
+
+    /// Locks the parts of the current row. `false`: the row is left out.
+    fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
+        let mut answers = self.locked.drain(..node.tables.len().min(self.locked.len()));
+        let mut has_changed = false;
+        for table in &node.tables {
+            let answer = answers.next().flatten();
+            let Some((oid, key)) = row_address(execution.get(table.row.table_oid), execution.get(table.row.key)) else {
+                continue;
+            };
+            let member = table
+                .members
+                .get(&oid)
+                .ok_or_else(|| SqlError::internal("a locked row is in no table of its statement"))?;
+            if session.reader.is_unpublished(member.storage_id) {
+                continue;
+            }
+            let (txn, lock) = (session.reader.main(), request(table, session));
+            let version = execution.wait(async {
+                let mut row = match answer {
+                    Some(row) => row,
+                    None => {
+                        let rows = txn.lock_rows(std::slice::from_ref(&key), &lock).await;
+                        rows.map_err(|error| lock_error(member, error))?.pop().unwrap_or_default()
+                    }
+                };
+                row.own_change = txn.own_change(&key).unwrap_or(row.own_change);
+                session.constraints.locking.version(txn, member, &key, row, &lock).await
+            })?;
+            match version {
+                RowVersion::Unchanged => {}
+                RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
+                RowVersion::Updated(key, value) => {
+                    self.rows.replace(&node.input, &table.row, member, (&key, &value), execution)?;
+                    has_changed = true;
+                }
+            }
+        }
+        Ok(!has_changed || recheck(&node.recheck, &node.input, execution)?)
+    }
+}
+
+fn mode(table: &LockedTable) -> RowLockMode {
+    match table.strength {
+        Strength::KeyShare => RowLockMode::KeyShare,
+        Strength::Share => RowLockMode::Share,
+        Strength::NoKeyUpdate => RowLockMode::NoKeyUpdate,
+        Strength::Update => RowLockMode::Update,
+    }
+}
+
+fn request(table: &LockedTable, session: &WriteSession) -> RowLock {
+    let on_locked = match table.wait {
+        WaitPolicy::Block => OnLocked::Wait,
+        WaitPolicy::Skip => OnLocked::Skip,
+        WaitPolicy::Error => OnLocked::Refuse,
+    };
+    session.constraints.locking.request(mode(table), on_locked)
+}

@@ -1,0 +1,43 @@
+//! Stores rows as they pass, so that a rescan need not compute them again.
+
+use catalog::error::SqlResult;
+use planner::plan::Materialize;
+use table::spill::{RecordCursor, RecordStore};
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator, OuterValues};
+
+#[derive(Default)]
+pub(super) struct MaterializeState {
+    input: Input,
+    outer: OuterValues,
+    rows: Option<RecordStore>,
+    position: RecordCursor,
+    record: Vec<u8>,
+}
+
+impl Operator for MaterializeState {
+    type Node = Materialize;
+
+    fn rescan(&mut self, node: NodeRef<Materialize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        if self.outer.update(&node.input.outer_columns, execution) {
+            self.rows = None;
+            self.input.rescan(demand.loose());
+        }
+        self.position = RecordCursor::default();
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Materialize>, execution: &mut Execution) -> SqlResult<bool> {
+        let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
+        if let Some(record) = rows.read(&mut self.position)? {
+            return execution.deserialize(&node.input.output, record).map(|()| true);
+        }
+        if !self.input.next(&node.input, execution)? {
+            return Ok(false);
+        }
+        self.record.clear();
+        execution.serialize(&node.input.output, &mut self.record);
+        rows.push(&self.record)?;
+        Ok(rows.read(&mut self.position)?.is_some())
+    }
+}

@@ -1,0 +1,101 @@
+//! Caches the inner rows of a nested loop for each value of the outer registers. A full cache is emptied.
+
+use std::ops::Range;
+
+use catalog::error::SqlResult;
+use pg::{Value, eval::value_bytes};
+use planner::plan::Memoize;
+use table::spill::Reservation;
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    hash_table::KeyTable,
+};
+
+#[derive(Default)]
+struct Cache {
+    keys: KeyTable,
+    /// The rows of each key, by their numbers.
+    entries: Vec<Range<usize>>,
+    /// All rows, one after another.
+    values: Vec<Value>,
+    row_count: usize,
+    value_bytes: usize,
+    reservation: Option<Reservation>,
+}
+
+#[derive(Default)]
+enum Mode {
+    /// The unread rows of a cached run.
+    Replay(Range<usize>),
+    /// The input runs, and its rows are stored from this number on.
+    Record(usize),
+    /// The input runs, and its rows are not stored.
+    #[default]
+    Bypass,
+}
+
+#[derive(Default)]
+pub(super) struct MemoizeState {
+    input: Input,
+    cache: Cache,
+    mode: Mode,
+    demand: Demand,
+    key: Vec<u8>,
+}
+
+impl Operator for MemoizeState {
+    type Node = Memoize;
+
+    fn rescan(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.demand = demand;
+        self.mode = self.look_up(&node, execution, demand).map_or(Mode::Record(self.cache.row_count), Mode::Replay);
+        self.input.rescan(demand);
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Memoize>, execution: &mut Execution) -> SqlResult<bool> {
+        let (columns, cache) = (&node.input.output, &mut self.cache);
+        if let Mode::Replay(rows) = &mut self.mode {
+            let Some(row) = rows.next() else { return Ok(false) };
+            execution.assign(columns, cache.values[row * columns.len()..].iter().cloned());
+            return Ok(true);
+        }
+        let has_row = self.input.next(&node.input, execution)?;
+        let Mode::Record(first) = self.mode else { return Ok(has_row) };
+        if has_row {
+            cache.values.extend(execution.values(columns).cloned());
+            cache.value_bytes += execution.values(columns).map(value_bytes).sum::<usize>();
+            cache.row_count += 1;
+        }
+        if !has_row || self.demand == Demand::AtMost((cache.row_count - first) as u64) {
+            cache.keys.insert(&self.key);
+            cache.entries.push(first..cache.row_count);
+            self.mode = Mode::Bypass;
+        }
+        let bytes =
+            cache.keys.bytes() + cache.value_bytes + size_of_val(&cache.values[..]) + size_of_val(&cache.entries[..]);
+        if !cache.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes) {
+            (self.cache, self.mode) = (Cache::default(), Mode::Bypass);
+        }
+        Ok(has_row)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) {
+        if self.look_up(&node, execution, demand).is_none() {
+            self.input.prefetch(&node.input, execution, demand);
+        }
+    }
+}
+
+impl MemoizeState {
+    /// A bound is part of the key, because a bounded run is cached without its later rows.
+    fn look_up(&mut self, node: &Memoize, execution: &Execution, demand: Demand) -> Option<Range<usize>> {
+        self.key.clear();
+        execution.serialize(&node.input.outer_columns, &mut self.key);
+        if let Demand::AtMost(rows) = demand {
+            self.key.extend(rows.to_le_bytes());
+        }
+        self.cache.keys.find(&self.key).map(|entry| self.cache.entries[entry].clone())
+    }
+}

@@ -1,0 +1,254 @@
+//! What sees a written row as values: triggers, transition tables, policies, check options and RETURNING. Also writes to views.
+
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, values},
+};
+use pg::{Operation, RowCheck, Trigger, Value, WriteKind};
+use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteCommand};
+use table::{constraint::RowChange, write::target::failing_row};
+
+use super::Modify;
+use crate::{
+    operator::row_buffer::ctid,
+    trigger::{self, TriggerRows},
+};
+
+/// Triggers fire in the order of their names, and PostgreSQL's triggers for foreign keys have names that begin so.
+const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
+
+/// A written row.
+#[derive(Clone, Copy)]
+pub(super) enum Row<'a> {
+    /// In the column order of its table.
+    Stored(&'a ResultTable, &'a [Datum]),
+    /// As the INSTEAD OF triggers of a view have returned it.
+    View(&'a [Value]),
+}
+
+fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> SqlResult<Vec<Value>> {
+    let mut values = Vec::with_capacity(row.len());
+    for at in positions {
+        values.push(values::value(&row[at], table.columns[at].column_type)?);
+    }
+    Ok(values)
+}
+
+/// A row with the columns of the named table.
+pub(super) fn named_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
+    values_at(table.table(), row, table.positions.iter().copied())
+}
+
+/// Replaces the visible columns of a row.
+pub(super) fn put_visible(table: &TableDescriptor, values: Vec<Value>, row: &mut [Datum]) -> SqlResult<()> {
+    for ((at, column), value) in table.visible().zip(values) {
+        row[at] = values::datum(value, column.column_type)?;
+    }
+    Ok(())
+}
+
+fn trigger_rows(table: &TableDescriptor, rows: [Option<&[Datum]>; 2]) -> SqlResult<TriggerRows> {
+    let [old, new] =
+        rows.map(|row| row.map(|row| values_at(table, row, table.visible().map(|(at, _)| at))).transpose());
+    Ok([old?, new?])
+}
+
+impl<'a> Modify<'a, '_> {
+    /// Fires the BEFORE ROW triggers, which may change `new`. `false` if one has skipped the row.
+    pub(super) fn fire_before(
+        &self,
+        table: &ResultTable,
+        operation: Operation,
+        old: Option<&[Datum]>,
+        mut new: Option<&mut [Datum]>,
+    ) -> SqlResult<bool> {
+        let triggers = &table.triggers(operation).before;
+        if triggers.is_empty() {
+            return Ok(true);
+        }
+        if let Some(new) = &mut new {
+            table.generated.iter().for_each(|(at, _)| new[*at] = Datum::Null);
+        }
+        // A trigger of a partitioned table must leave a new row in its partition, so each is looked at by itself.
+        let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
+        for some in triggers.chunks(if is_routed { 1 } else { triggers.len() }) {
+            let (rows, runtime) = (trigger_rows(table.table(), [old, new.as_deref()])?, self.execution.runtime);
+            let Some(values) = trigger::fire_for_row(some, rows, self.session.constraints.replica, runtime)? else {
+                return Ok(false);
+            };
+            let Some(new) = &mut new else { continue };
+            let before = (is_routed && some[0].is_inherited()).then(|| new.to_vec());
+            put_visible(table.table(), values, new)?;
+            if before.is_some_and(|before| before != **new) && !table.target.is_within_bound(new, runtime)? {
+                return Err(moved_by_trigger(&some[0], table.table()));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraints. `moves`: it is one half of an
+    /// update across partitions, whose old key the caller deals with.
+    pub(super) fn queue_events(
+        &mut self,
+        table: &ResultTable,
+        operation: Operation,
+        rows: [Option<&[Datum]>; 2],
+        moves: bool,
+    ) -> SqlResult<()> {
+        let (relation, whole) = (&self.node.relation, if moves { Operation::Update } else { operation });
+        for triggers in relation.operations.iter().filter(|triggers| triggers.operation == whole) {
+            for (side, row) in rows.into_iter().enumerate().filter(|(side, _)| triggers.transition_tables[*side]) {
+                let Some(row) = row else { continue };
+                self.execution.trigger_queue().capture(relation.oid, whole, side, &named_values(table, row)?)?;
+            }
+        }
+        let triggers = &table.triggers(operation).after;
+        let (early, late) = triggers.split_at(triggers.partition_point(|trigger| trigger.name() < CONSTRAINT_TRIGGERS));
+        let mut values = if triggers.is_empty() { [None, None] } else { trigger_rows(table.table(), rows)? };
+        self.queue_triggers(early, operation, &mut values)?;
+        match rows {
+            [None, Some(new)] => self.queue_constraints(table, RowChange::Insert(new))?,
+            [Some(old), Some(new)] => self.queue_constraints(table, RowChange::Update(old, new))?,
+            [Some(old), None] if !moves => self.queue_constraints(table, RowChange::Delete(old))?,
+            _ => {}
+        }
+        self.queue_triggers(late, operation, &mut values)
+    }
+
+    pub(super) fn queue_constraints(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
+        let (table, effects) = (table.table(), self.node.effects);
+        let may_queue = match change {
+            RowChange::Insert(_) => table.checks_new_rows(),
+            _ => effects.queues_events || effects.is_observed,
+        };
+        if !may_queue {
+            return Ok(());
+        }
+        self.session.integrity().queue_row(&mut self.execution.trigger_queue().events, table, change)
+    }
+
+    pub(super) fn queue_triggers(
+        &mut self,
+        triggers: &[Trigger],
+        operation: Operation,
+        rows: &mut TriggerRows,
+    ) -> SqlResult<()> {
+        for trigger in triggers {
+            if trigger::applies(trigger, rows, self.session.constraints.replica, self.execution.runtime)? {
+                self.execution.trigger_queue().push(trigger, operation, rows)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Assigns the registers of a clause.
+    pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: Row<'_>, xmax: bool) -> SqlResult<()> {
+        for (register, column) in registers {
+            let value = match (*column, row) {
+                (RowColumn::Column(at), Row::View(values)) => values[at].clone(),
+                (_, Row::View(_)) => Value::Null,
+                (RowColumn::Column(at), Row::Stored(table, row)) => {
+                    let at = table.positions[at];
+                    values::value(&row[at], table.table().columns[at].column_type)?
+                }
+                (RowColumn::TableOid, Row::Stored(table, _)) => Value::Oid(table.oid),
+                (RowColumn::Ctid, Row::Stored(table, row)) => ctid(&table.target, row)?,
+                (RowColumn::Xmax, _) => Value::Oid(xmax.into()),
+            };
+            self.execution.set(*register, value);
+        }
+        Ok(())
+    }
+
+    /// The name of the first condition that is not true of a row.
+    fn failed_condition(&mut self, check: &'a RowConditions, row: Row<'_>) -> SqlResult<Option<&'a str>> {
+        self.assign_row(&check.row, row, false)?;
+        for (name, condition) in &check.conditions {
+            if !self.execution.passes(std::slice::from_ref(condition))? {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    /// 42501 for a row that the policies forbid.
+    pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+        let Some((_, check)) = self.node.policies.iter().find(|(known, _)| *known == kind) else { return Ok(()) };
+        let failed = self.failed_condition(check, Row::Stored(table, row))?;
+        failed.map_or(Ok(()), |message| Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)))
+    }
+
+    /// The last steps for a written row: WITH CHECK OPTION (44000) and RETURNING.
+    pub(super) fn finish_row(&mut self, row: Row<'_>, operation: Operation) -> SqlResult<()> {
+        if let Some(check) = self.node.view_checks.as_ref().filter(|_| operation != Operation::Delete)
+            && let Some(view) = self.failed_condition(check, row)?
+        {
+            let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
+            return Err(error.with_detail(self.failing_row(row)?));
+        }
+        let Some(returning) = &self.node.returning else { return Ok(()) };
+        self.assign_row(&returning.row, row, operation != Operation::Insert && self.node.kind != WriteKind::Update)?;
+        for (register, value) in &returning.columns {
+            let value = self.execution.eval(value)?;
+            self.execution.set(*register, value);
+        }
+        Ok(())
+    }
+
+    /// The detail of an error, with the columns of the named relation.
+    fn failing_row(&self, row: Row<'_>) -> SqlResult<String> {
+        let values = match row {
+            Row::View(values) => values,
+            Row::Stored(table, row) => {
+                let named = self.node.relation.table.as_ref().unwrap_or(table.table());
+                let mut as_named = vec![Datum::Null; named.columns.len()];
+                named.visible().zip(&table.positions).for_each(|((at, _), own)| as_named[at] = row[*own].clone());
+                return Ok(failing_row(named, &as_named));
+            }
+        };
+        let columns = match &self.node.actions[0].command {
+            WriteCommand::Insert(values) => Vec::from_iter(values),
+            WriteCommand::Update(assignments) => assignments.iter().map(|(_, value)| value).collect(),
+            WriteCommand::Delete | WriteCommand::Nothing => Vec::new(),
+        };
+        let (names, facts) = (&self.node.relation.names, self.execution.runtime.facts);
+        let shown = columns
+            .iter()
+            .zip(values)
+            .map(|(column, value)| Ok(names.output(column.expr().ty, value, facts)?.unwrap_or("null".into())));
+        Ok(format!("Failing row contains ({}).", shown.collect::<SqlResult<Vec<String>>>()?.join(", ")))
+    }
+
+    /// Hands the current row to the INSTEAD OF triggers of a view. Returns whether they have taken it.
+    pub(super) fn write_view(&mut self) -> SqlResult<bool> {
+        let (node, triggers) = (self.node, &self.node.relation.operations[0]);
+        let old = if let OldRow::View(columns) = &node.old_row {
+            Some(self.execution.values(columns).cloned().collect())
+        } else {
+            None
+        };
+        let new = match &node.actions[0].command {
+            WriteCommand::Insert(values) => Some(self.eval_all(values)?),
+            WriteCommand::Update(assignments) => {
+                Some(assignments.iter().map(|(_, value)| self.execution.eval(value)).collect::<SqlResult<_>>()?)
+            }
+            WriteCommand::Delete | WriteCommand::Nothing => None,
+        };
+        let taken = trigger::fire_for_row(
+            &triggers.instead,
+            [old, new],
+            self.session.constraints.replica,
+            self.execution.runtime,
+        )?;
+        taken.map_or(Ok(false), |row| self.finish_row(Row::View(&row), triggers.operation).map(|()| true))
+    }
+}
+
+fn moved_by_trigger(trigger: &Trigger, TableDescriptor { schema, name, .. }: &TableDescriptor) -> SqlError {
+    let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
+    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
+        "Before executing trigger \"{}\", the row was to be in partition \"{schema}.{name}\".",
+        trigger.name()
+    ))
+}

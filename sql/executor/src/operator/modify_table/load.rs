@@ -1,0 +1,93 @@
+//! A plain INSERT of many rows becomes a bulk load, where the session allows one for its table.
+//!
+//! The first rows are held back, because a table that the transaction has written cannot be loaded.
+
+use catalog::{error::SqlResult, types::Datum};
+use planner::plan::{ModifyTable, NodeKind, ResultTable};
+use table::{counters::Counter, write::BulkWriter};
+
+use super::{Modify, is_plain_insert, row::row_bytes};
+use crate::operator::row_buffer::BATCH_ROWS;
+
+/// Rows from which a load pays.
+const LOAD_ROWS: usize = 8192;
+/// The same in bytes.
+const LOAD_BYTES: usize = 4 << 20;
+
+#[derive(Default)]
+pub(super) struct Load {
+    rows: Vec<Vec<Datum>>,
+    bytes: usize,
+    writer: Option<Box<BulkWriter>>,
+}
+
+impl Load {
+    pub fn has_begun(&self) -> bool {
+        self.writer.is_some()
+    }
+}
+
+/// Nothing reads the rows before the statement ends, and they may be many.
+pub(super) fn is_possible(node: &ModifyTable) -> bool {
+    let source = if let NodeKind::Project(project) = &*node.input.kind { &project.input } else { &node.input };
+    is_plain_insert(node)
+        && !matches!(&*source.kind, NodeKind::Values(values) if values.rows.len() < LOAD_ROWS)
+        && node.returning.is_none()
+        && node.view_checks.is_none()
+        && node
+            .relation
+            .table
+            .as_ref()
+            .is_some_and(|table| table.family.partitioned_by.is_none() && !table.checks_new_rows())
+}
+
+impl Modify<'_, '_> {
+    pub(super) fn load(&mut self, table: &ResultTable, row: Vec<Datum>) -> SqlResult<()> {
+        let Some(load) = &mut self.state.load else { return Ok(()) };
+        load.bytes += row_bytes(&row);
+        load.rows.push(row);
+        if load.rows.len() < if load.has_begun() { BATCH_ROWS } else { LOAD_ROWS } && load.bytes < LOAD_BYTES {
+            return Ok(());
+        }
+        if !load.has_begun() {
+            load.writer = self
+                .execution
+                .backend
+                .begin_load(table.table(), self.execution.state.writes.commit_follows)?
+                .map(Box::new);
+        }
+        self.flush_load()
+    }
+
+    /// Hands the held rows to the bulk writer. Without one, they and all later rows go into the transaction.
+    fn flush_load(&mut self) -> SqlResult<()> {
+        let Some(mut load) = self.state.load.take() else { return Ok(()) };
+        let (table, runtime) = (self.table(self.node.relation.oid)?, self.execution.runtime);
+        let Some(writer) = &mut load.writer else {
+            return load.rows.iter().try_for_each(|row| self.insert(&table, row, &[]));
+        };
+        self.session.reader.wrote(Counter::Inserted, table.table(), load.rows.len());
+        self.execution.wait(async {
+            for row in load.rows.drain(..) {
+                writer.push(&row, runtime).await?;
+            }
+            SqlResult::Ok(())
+        })?;
+        load.bytes = 0;
+        self.state.load = Some(load);
+        Ok(())
+    }
+
+    pub(super) fn finish_load(&mut self) -> SqlResult<()> {
+        self.flush_load()?;
+        let writer = self.state.load.take().and_then(|load| load.writer);
+        writer.map_or(Ok(()), |writer| self.execution.backend.end_load(*writer))
+    }
+
+    /// After an error: the held rows may have an earlier one.
+    pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
+        self.flush_load()?;
+        self.state.load = None;
+        Ok(())
+    }
+}

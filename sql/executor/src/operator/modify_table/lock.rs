@@ -1,0 +1,278 @@
+//! Locks the old rows of UPDATE, DELETE and MERGE, and learns what has become of them since the snapshot.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use catalog::{error::SqlResult, planted::Planted};
+use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, Txn};
+use pg::Operation;
+use planner::plan::{ColumnId, OldRow, ResultTable, RowIdentity, WriteCommand};
+use table::write::locking::{RowVersion, known_version};
+
+use super::{Modify, UNBATCHED_ROWS};
+use crate::operator::row_buffer::{BATCH_ROWS, row_address};
+
+/// The locks of a node's rows.
+#[derive(Default)]
+pub(super) struct RowLocks {
+    pub current: LockState,
+    /// For each of the next rows that a batch has dealt with.
+    pub ahead: VecDeque<LockState>,
+    /// The rows of the next request at most, after a batch that has met a lock.
+    window: Option<usize>,
+    /// The transaction of the last request, and its [`Txn::spill_count`] then. After a spill the answers lack own writes.
+    asked: Option<(Txn, u64)>,
+    /// Rows that were locked for a write and left as they are.
+    pub unwritten: Vec<Bytes>,
+    /// The first rows and the last one that an optimistic statement has not locked.
+    pub unlocked: Vec<Bytes>,
+}
+
+/// What a node has of the lock of one row.
+#[derive(Default)]
+pub(super) enum LockState {
+    #[default]
+    None,
+    /// A batch has locked it, and its version is still to be looked at.
+    Granted(RowLockMode, LockedRow),
+    /// It is locked, and the registers hold its newest version.
+    Current(RowLockMode),
+}
+
+impl RowLocks {
+    pub fn note_request(&mut self, txn: &Txn) {
+        self.asked = Some((txn.clone(), txn.spill_count()));
+    }
+
+    fn has_spilled_since(&self) -> bool {
+        self.asked.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
+    }
+}
+
+/// The lock of an update whose new values are not known yet.
+pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
+    if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
+}
+
+impl Modify<'_, '_> {
+    /// Assigns the next row of the input. Reads and locks a batch first, where no function can tell.
+    pub(super) fn next_row(&mut self) -> SqlResult<bool> {
+        let node = self.node;
+        if self.state.locks.has_spilled_since() {
+            self.state.locks.ahead.clear();
+        }
+        if self.state.locks.ahead.is_empty() && self.may_read_ahead() {
+            self.state.rows.fill(&node.input, self.execution, BATCH_ROWS);
+            if self.state.rows.len() > usize::from(self.state.unfinished.is_empty()) {
+                self.verify_keys(false)?;
+                match &node.old_row {
+                    OldRow::Stored { row, value, .. } => self.lock_batch(row, *value)?,
+                    _ => self.prefetch_conflicts()?,
+                }
+            }
+        }
+        self.state.locks.current = self.state.locks.ahead.pop_front().unwrap_or_default();
+        self.state.rows.next(&node.input, self.execution)
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        let (node, effects) = (self.node, self.node.effects);
+        let has_use = match node.old_row {
+            OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store(self.session.reader.main()),
+            _ => node.on_conflict.is_some() && node.relation.table.is_some(),
+        };
+        let interleaves = || {
+            effects.is_observed || (effects.is_volatile && node.scalars().iter().any(|own| pg::is_volatile(own.expr())))
+        };
+        has_use
+            && (self.state.row_number >= UNBATCHED_ROWS || (self.state.is_only_write && !effects.is_observed))
+            && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
+    }
+
+    /// Only the stores know whether the statement has changed a row before.
+    fn needs_store(&self, txn: &Txn) -> bool {
+        let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
+        (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
+    }
+
+    fn needs_lock(&self, table: &ResultTable) -> bool {
+        let (reader, storage_id) = (&self.session.reader, table.table().storage_id);
+        !(self.state.is_optimistic || reader.is_unpublished(storage_id)) || self.needs_store(reader.txn(storage_id))
+    }
+
+    /// Locks the rows that are read ahead, up to the first that has to be waited for.
+    fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
+        let (reader, input) = (&self.session.reader, &self.node.input);
+        let mut count = self.state.rows.len().min(self.state.locks.window.unwrap_or(BATCH_ROWS));
+        let (mut wanted, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
+        for at in 0..count {
+            let column = |column| self.state.rows.value(input, at, column);
+            let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
+            let table = self.table(oid)?;
+            let txn = reader.txn(table.table().storage_id);
+            // An error is left to the row's own turn.
+            if self.needs_lock(&table)
+                && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
+                && let Ok(Some(mode)) = self.expected_mode(&table, at, &key, value)
+            {
+                wanted.push((key, mode));
+                places.push(at);
+            }
+        }
+        let txn = batch_txn.unwrap_or(reader.main());
+        let rows = self.execution.wait(self.session.constraints.locking.lock_free_prefix(txn, &wanted, false))?;
+        count = places.get(rows.len()).map_or(count, |blocked| blocked + 1);
+        let locks = &mut self.state.locks;
+        locks.note_request(txn);
+        locks.window = Some(2 * count);
+        locks.ahead.resize_with(count, LockState::default);
+        for ((at, (_, mode)), row) in places.into_iter().zip(wanted).zip(rows) {
+            locks.ahead[at] = LockState::Granted(mode, row);
+        }
+        Ok(())
+    }
+
+    /// The lock that a row which is read ahead will need first. `None`: none, or that cannot be known without side effects.
+    fn expected_mode(
+        &mut self,
+        table: &ResultTable,
+        at: usize,
+        key: &Bytes,
+        value: ColumnId,
+    ) -> SqlResult<Option<RowLockMode>> {
+        let node = self.node;
+        let is_pure = !node.effects.is_volatile && !node.effects.calls_users;
+        let mut action = node.actions.iter().find(|action| action.is_matched);
+        if action.is_some_and(|action| action.condition.is_some()) {
+            self.state.rows.peek(&node.input, at, self.execution);
+            action = if is_pure { self.choose_action(true)? } else { None };
+        }
+        Ok(match action.map(|action| &action.command) {
+            Some(WriteCommand::Delete) => Some(RowLockMode::KeyWrite),
+            Some(WriteCommand::Update(_)) if !table.triggers(Operation::Update).before.is_empty() => {
+                Some(mode_by_columns(table))
+            }
+            Some(WriteCommand::Update(assignments)) if table.assigns_key && is_pure => {
+                self.state.rows.peek(&node.input, at, self.execution);
+                let change = self.assign(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
+                Some(table.target.update_lock(&[change]))
+            }
+            // A key that a function computes will most likely change.
+            Some(WriteCommand::Update(assignments)) if table.assigns_key => {
+                let descriptor = table.table();
+                let keys = || descriptor.key.iter().copied().chain(table::write::locking::unique_columns(descriptor));
+                let is_drawn = assignments
+                    .iter()
+                    .any(|(at, new)| keys().any(|key| key == table.positions[*at]) && pg::is_volatile(new.expr()));
+                Some(if is_drawn { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite })
+            }
+            Some(WriteCommand::Update(_)) => Some(RowLockMode::NoKeyWrite),
+            _ => None,
+        })
+    }
+
+    /// Remembers a row of an optimistic statement before any value is computed of it.
+    pub(super) fn note_unlocked(&mut self, key: &Bytes) {
+        if self.state.is_optimistic {
+            self.state.locks.unlocked.truncate(BATCH_ROWS);
+            self.state.locks.unlocked.push(key.clone());
+        }
+    }
+
+    /// Locks the current row, and waits if need be. May be called again: for a stronger mode, and after triggers that may have changed it.
+    pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+        let plant = self.session.constraints.plant;
+        Ok(match self.newest_version(table, key, mode)? {
+            RowVersion::Updated(new_key, _) if new_key == *key && plant.has(Planted::SkipRecheck) => {
+                RowVersion::Unchanged
+            }
+            RowVersion::Updated(new_key, _) if new_key != *key && plant.has(Planted::LoseMovedRow) => {
+                RowVersion::Absent
+            }
+            RowVersion::SelfModified(OwnChange::ThisStatement) if plant.has(Planted::UpdateTwice) => {
+                RowVersion::Unchanged
+            }
+            version => version,
+        })
+    }
+
+    fn newest_version(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+        let (txn, locking) = (self.session.reader.txn(table.table().storage_id), &self.session.constraints.locking);
+        let own_change = txn.own_change(key);
+        let of_own =
+            |change| if change == OwnChange::None { RowVersion::Unchanged } else { RowVersion::SelfModified(change) };
+        if !self.needs_lock(table) {
+            return Ok(of_own(own_change.unwrap_or_default()));
+        }
+        let is_known = own_change.is_some() || !self.state.locks.has_spilled_since();
+        let (held, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
+            LockState::Current(held) if held >= mode && is_known => {
+                self.state.locks.current = LockState::Current(held);
+                return Ok(of_own(own_change.unwrap_or_default()));
+            }
+            LockState::Current(_) => return Ok(of_own(self.request_lock(txn, key, mode)?.own_change)),
+            LockState::Granted(held, row) if held >= mode && is_known => (held, row),
+            LockState::Granted(..) => (mode, self.request_lock(txn, key, mode)?),
+            LockState::None
+                if let Some(change) = own_change
+                    && self.is_locked_unchanged(txn, key, mode) =>
+            {
+                return Ok(of_own(change));
+            }
+            LockState::None => {
+                self.settle()?;
+                (mode, self.request_lock(txn, key, mode)?)
+            }
+        };
+        self.state.locks.current = LockState::Current(held);
+        row.own_change = own_change.unwrap_or(row.own_change);
+        match txn.read_ts_taken().and_then(|snapshot| known_version(snapshot, &row)) {
+            Some(version) => Ok(version),
+            None => self.execution.wait(locking.version(
+                txn,
+                table.table(),
+                key,
+                row,
+                &locking.request(held, OnLocked::Wait),
+            )),
+        }
+    }
+
+    /// The transaction holds the row already, as the snapshot has it. The lock of a SELECT keeps ON CONFLICT DO NOTHING from waiting
+    /// for the write, so it serves only right before the commit.
+    fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
+        let needed = match (self.execution.state.writes.commit_follows, mode) {
+            (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,
+            (true, _) => RowLockMode::Update,
+            (false, _) if txn.own(key).is_some() => mode,
+            (false, _) => return false,
+        };
+        txn.locked_version(key, needed).zip(txn.read_ts_taken()).is_some_and(|(version, snapshot)| version <= snapshot)
+    }
+
+    fn request_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
+        if self.state.locks.has_spilled_since() {
+            self.state.locks.ahead.clear();
+        }
+        self.state.locks.note_request(txn);
+        let lock = self.session.constraints.locking.request(mode, OnLocked::Wait);
+        Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
+    }
+
+    /// A row stays locked although it is not written, but ON CONFLICT DO NOTHING of others need not wait for it.
+    pub(super) fn leave_unwritten(&mut self, key: Bytes) {
+        self.state.unverified.0 += 1;
+        if !self.execution.state.writes.commit_follows {
+            self.state.locks.unwritten.push(key);
+        }
+    }
+
+    pub(super) fn release_unwritten(&mut self) -> SqlResult<()> {
+        let keys = std::mem::take(&mut self.state.locks.unwritten);
+        if keys.is_empty() {
+            Ok(())
+        } else {
+            self.execution.backend.wait(self.session.reader.main().downgrade_unwritten(&keys))
+        }
+    }
+}

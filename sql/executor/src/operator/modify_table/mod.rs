@@ -1,0 +1,260 @@
+//! INSERT, UPDATE, DELETE and MERGE.
+//!
+//! Rows are written one by one into the transaction's buffer, with PostgreSQL's order of steps ([`row`]). Only the requests to the
+//! stores are batched: old rows are locked ahead ([`lock`]), and new unique keys are checked afterwards. So a function always sees
+//! the rows before its own. An error first settles these rows, so that the error of the earliest row is the one that is reported.
+
+mod clause;
+mod load;
+mod lock;
+mod row;
+mod upsert;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    names,
+    table_locks::Mode,
+};
+use pg::{Operation, WriteKind, families::PartitionRouter};
+use planner::plan::{ModifyTable, NodeKind, OldRow, Plan, ResultTable};
+use table::{
+    counters::Counter,
+    write::{conflict::ConflictCache, locking::check_uncontended},
+};
+
+use super::row_buffer::{BATCH_BYTES, BATCH_ROWS, RowBuffer};
+use crate::{
+    execution::{Demand, Execution, NodeRef, Operator, WriteSession},
+    trigger,
+};
+
+/// Where functions run between the rows, so many rows are locked and checked one by one, exactly when PostgreSQL would. Beyond
+/// them, a function may run for some more rows before a duplicate ends the statement.
+const UNBATCHED_ROWS: u64 = 16;
+
+#[derive(Default)]
+pub(super) struct ModifyTableState {
+    rows: RowBuffer,
+    /// The rows that were taken from the input.
+    row_number: u64,
+    /// No other node of the statement writes.
+    is_only_write: bool,
+    /// Conflicts and duplicates are left to the commit.
+    is_optimistic: bool,
+    /// By oid: the tables that are locked for this node, and how many rows it has inserted, updated and deleted there.
+    tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
+    router: PartitionRouter,
+    locks: lock::RowLocks,
+    conflicts: ConflictCache,
+    unfinished: row::UnfinishedUpdates,
+    load: Option<Box<load::Load>>,
+    /// The rows and about the bytes that were written since the keys were last verified.
+    unverified: (usize, usize),
+}
+
+/// The node during one call.
+struct Modify<'a, 'e> {
+    node: &'a ModifyTable,
+    state: &'a mut ModifyTableState,
+    session: &'a WriteSession,
+    execution: &'a mut Execution<'e>,
+}
+
+impl Operator for ModifyTableState {
+    type Node = ModifyTable;
+
+    fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+        let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
+        self.rows.rescan(Demand::All);
+        self.is_only_write = writes(execution.plan).count() == 1;
+        self.is_optimistic = execution.state.writes.commit_follows
+            && match node.kind {
+                WriteKind::Insert => writes(execution.plan).all(is_plain_insert),
+                WriteKind::Merge => false,
+                _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
+                    false
+                }
+                // A row that moves may take a key before another row gives it up, and the commit would not see that.
+                WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
+                _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
+            };
+        self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);
+        let session = execution.write_session()?;
+        if effects.queues_events
+            || (effects.is_observed && node.relation.tables().any(|table| !table.family.referrers.is_empty()))
+        {
+            session.reader.main().guard_spills();
+        }
+        for triggers in node.relation.operations.iter().filter(|_| effects.has_triggers) {
+            if execution.trigger_queue().begin_write(node.relation.oid, triggers, &session.constraints.spill) {
+                trigger::fire_for_statement(&triggers.before, session.constraints.replica, execution.runtime)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution) -> SqlResult<bool> {
+        let (session, is_root) = (execution.write_session()?, node.header.id == execution.plan.root.id);
+        let mut modify = Modify { node: node.fields, state: self, session: &session, execution };
+        modify.run(is_root).map_err(|error| modify.earliest_error(error))
+    }
+}
+
+/// The writing nodes of a statement.
+fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
+    let roots = plan.ctes.iter().map(|cte| &cte.root).chain([&plan.root]);
+    roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
+}
+
+/// Neither the input nor any subquery locks a row. The commit compares a locked row with the version that its lock has seen, so it
+/// would pass a change between the snapshot and that lock.
+fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
+    let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
+    subqueries.chain([&node.input]).all(|root| root.is_repeatable)
+}
+
+/// An INSERT whose rows nothing sees or changes before the statement ends.
+fn is_plain_insert(node: &ModifyTable) -> bool {
+    node.kind == WriteKind::Insert
+        && node.on_conflict.is_none()
+        && !node.effects.has_triggers
+        && !node.effects.is_observed
+}
+
+impl Modify<'_, '_> {
+    /// Writes rows up to the next one that RETURNING yields.
+    fn run(&mut self, is_root: bool) -> SqlResult<bool> {
+        while self.next_row()? {
+            self.state.row_number += 1;
+            let is_written = match (&self.node.relation.table, &self.node.old_row) {
+                (None, _) => self.write_view()?,
+                (_, OldRow::Stored { row, value, .. }) => self.write_joined(row, *value)?,
+                _ => self.write_unmatched()?,
+            };
+            self.execution.state.writes.row_count += u64::from(is_written && is_root);
+            let is_full = self.execution.state.writes.pending.values().any(|(_, keys)| keys.is_full());
+            if is_full {
+                self.finish_updates()?;
+            }
+            if is_full || self.state.unverified.0 >= BATCH_ROWS || self.state.unverified.1 >= BATCH_BYTES {
+                self.verify_keys(self.state.is_optimistic)?;
+            }
+            if is_written && self.node.returning.is_some() {
+                return Ok(true);
+            }
+        }
+        self.finish().map(|()| false)
+    }
+
+    fn finish(&mut self) -> SqlResult<()> {
+        self.finish_load()?;
+        self.finish_updates()?;
+        let writes = &self.execution.state.writes;
+        let is_carried = writes.may_carry_keys
+            && self.state.is_only_write
+            && is_plain_insert(self.node)
+            && !writes.pending.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
+        if !self.state.is_optimistic && !is_carried {
+            self.verify_keys(false)?;
+        }
+        for (table, counts) in self.state.tables.values() {
+            let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts);
+            counts
+                .filter(|(_, rows)| *rows > 0)
+                .for_each(|(counter, rows)| self.session.reader.wrote(counter, table.table(), rows));
+        }
+        for triggers in self.node.relation.operations.iter().rev() {
+            self.queue_triggers(&triggers.after, triggers.operation, &mut [None, None])?;
+        }
+        Ok(())
+    }
+
+    fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
+        self.state.unverified = (0, 0);
+        self.release_unwritten()?;
+        self.execution.verify_keys(at_commit)
+    }
+
+    /// Completes and checks all earlier rows, as PostgreSQL has done when it comes to the current one.
+    fn settle(&mut self) -> SqlResult<()> {
+        self.finish_updates()?;
+        self.verify_keys(false)
+    }
+
+    /// The error of an earlier row, if one has any. An error about rows that were not locked counts only if nobody else is changing them.
+    #[cold]
+    fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
+        // Conflicts, lack of resources, cancels and internal errors are about no row.
+        let is_about_row = |error: &SqlError| {
+            !["08", "40", "53", "55P03", "57", "58", "XX"].iter().any(|class| error.sqlstate.0.starts_with(class))
+        };
+        if !is_about_row(&error) {
+            return error;
+        }
+        let unlocked = std::mem::take(&mut self.state.locks.unlocked);
+        if !unlocked.is_empty()
+            && let Err(conflict) = self.execution.wait(check_uncontended(self.session.reader.main(), &unlocked))
+        {
+            return conflict;
+        }
+        if let Err(earlier) = self.abandon_load().and_then(|()| self.finish_updates())
+            && is_about_row(&earlier)
+        {
+            error = earlier;
+        }
+        match self.execution.verify_keys(false) {
+            // A spill that has found a duplicate has ended the transaction.
+            Err(earlier)
+                if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
+                    || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
+            {
+                earlier
+            }
+            _ => error,
+        }
+    }
+
+    /// The table with this oid. A partition or an inheritance child is locked at its first row.
+    fn table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
+        if let Some((table, _)) = self.state.tables.get(&oid) {
+            return Ok(Arc::clone(table));
+        }
+        let relation = &self.node.relation;
+        let mut table = Arc::clone(relation.member(oid)?);
+        if oid != relation.oid {
+            let (planned, before) = (table.table(), &self.session.constraints.catalog);
+            let below = before.upwards(planned.id).take_while(|above| pg::oids::oid_of(above.id) != relation.oid);
+            let session =
+                self.execution.lock_tables(&Vec::from_iter(below.map(|table| (table.id, Mode::RowExclusive))))?;
+            let catalog = &session.constraints.catalog;
+            let now = catalog.by_id(planned.id).filter(|now| now.family.parents == planned.family.parents);
+            let now = now.ok_or_else(|| {
+                SqlError::serialization("A partition was detached while the statement waited for it.")
+            })?;
+            if now.version != planned.version || catalog.version != before.version {
+                table = Arc::new(relation.prepare(now, &names::around(now, catalog)?)?);
+            }
+        }
+        self.state.tables.insert(oid, (Arc::clone(&table), [0; 3]));
+        Ok(table)
+    }
+
+    /// Counts a written row, and checks its keys at once where a function could tell the difference.
+    fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
+        if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
+            *match operation {
+                Operation::Insert => inserted,
+                Operation::Update => updated,
+                Operation::Delete | Operation::Truncate => deleted,
+            } += 1;
+        }
+        self.state.unverified.0 += 1;
+        self.state.unverified.1 += bytes;
+        if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
+            self.verify_keys(false)?;
+        }
+        Ok(())
+    }
+}

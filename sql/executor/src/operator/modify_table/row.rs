@@ -1,0 +1,373 @@
+//! The steps for one row, in the order of PostgreSQL's `ExecInsert`, `ExecUpdate` and `ExecDelete`:
+//!
+//! ```text
+//!   new values ─► [lock ─► BEFORE triggers] ─► generated columns ─► policies ─► NOT NULL, CHECK ─► lock ─► write
+//!       ▲                                                                                           │        └─► AFTER events, check
+//!       └────────────── another transaction has changed the row, and it still meets the conditions ─┘            options, RETURNING
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, values},
+};
+use kv::{OwnChange, RowLockMode};
+use pg::{Operation, RowCheck, Value, WriteKind};
+use planner::plan::{ColumnId, ResultTable, RowIdentity, Scalar, WriteAction, WriteCommand};
+use table::{
+    constraint::RowChange,
+    write::{
+        NewVersion, PendingKeys, RowWriter,
+        locking::RowVersion,
+        sequential_order,
+        target::{Change, failing_columns, failing_row, outside},
+    },
+};
+
+use super::{
+    Modify,
+    clause::{Row, named_values, put_visible},
+    lock::mode_by_columns,
+};
+use crate::operator::row_buffer::{recheck, row_address};
+
+/// Bytes of [`UnfinishedUpdates`] at most. Rows that are further apart cannot take each other's keys.
+const MAX_UNFINISHED_BYTES: usize = 16 << 20;
+
+/// Updated rows whose new unique keys wait until later rows have given theirs up; see [`sequential_order`].
+#[derive(Default)]
+pub(super) struct UnfinishedUpdates {
+    rows: Vec<(Arc<ResultTable>, Change, NewVersion)>,
+    bytes: usize,
+}
+
+impl UnfinishedUpdates {
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+/// How the attempt to update or delete a row has ended.
+pub(super) enum Outcome {
+    Written,
+    /// A trigger has skipped it.
+    Skipped,
+    /// The row is not as it was read.
+    Stale(RowVersion),
+}
+
+/// About the memory that a row takes in a transaction.
+pub(super) fn row_bytes(row: &[Datum]) -> usize {
+    size_of_val(row) + row.iter().map(Datum::heap_bytes).sum::<usize>()
+}
+
+impl<'a> Modify<'a, '_> {
+    pub(super) fn choose_action(&mut self, is_matched: bool) -> SqlResult<Option<&'a WriteAction>> {
+        for action in self.node.actions.iter().filter(|action| action.is_matched == is_matched) {
+            if self.execution.passes(action.condition.as_slice())? {
+                return Ok(Some(action));
+            }
+        }
+        Ok(None)
+    }
+
+    /// INSERT, and WHEN NOT MATCHED. Returns whether a row was written.
+    pub(super) fn write_unmatched(&mut self) -> SqlResult<bool> {
+        let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(false)? else {
+            return Ok(false);
+        };
+        let values = self.eval_all(values)?;
+        let Some((table, row)) = self.prepare_insert(values, RowCheck::Inserted)? else { return Ok(false) };
+        match &self.node.on_conflict {
+            Some(clause) => self.upsert(&table, row, clause),
+            None if self.state.load.is_some() => self.load(&table, row).map(|()| true),
+            None => self.insert(&table, &row, &[]).map(|()| true),
+        }
+    }
+
+    /// UPDATE, DELETE and MERGE. Returns whether a row was written.
+    pub(super) fn write_joined(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
+        let node = self.node;
+        while let Some((oid, key)) =
+            row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key))
+        {
+            let command = match self.choose_action(true)? {
+                None | Some(WriteAction { command: WriteCommand::Nothing, .. }) => return Ok(false),
+                Some(action) => &action.command,
+            };
+            let table = self.table(oid)?;
+            let old = self.stored_row(&table, &key, value)?;
+            self.note_unlocked(&key);
+            let outcome = if let WriteCommand::Update(assignments) = command {
+                self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
+                let change = self.assign(&table, key.clone(), old, assignments)?;
+                self.update(&table, change)?
+            } else {
+                self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
+                self.delete(&table, &key, &old, false)?
+            };
+            let unwritten = match outcome {
+                Outcome::Written => return Ok(true),
+                Outcome::Skipped => key,
+                Outcome::Stale(RowVersion::SelfModified(change)) => return self.self_modified(change).map(|()| false),
+                Outcome::Stale(RowVersion::Updated(key, value)) => {
+                    self.state.rows.replace(&node.input, identity, table.table(), (&key, &value), self.execution)?;
+                    if recheck(&node.recheck, &node.input, self.execution)? {
+                        continue;
+                    }
+                    key
+                }
+                Outcome::Stale(_) => break,
+            };
+            self.leave_unwritten(unwritten);
+            return Ok(false);
+        }
+        self.write_unmatched()
+    }
+
+    /// A row that the statement itself has changed is passed over, except by MERGE. 27000 if a function or trigger has changed it.
+    pub(super) fn self_modified(&self, change: OwnChange) -> SqlResult<()> {
+        let verb = match (change, self.node.kind) {
+            (OwnChange::ThisStatement, WriteKind::Merge) => {
+                return Err(SqlError::new(
+                    SqlState::CARDINALITY_VIOLATION,
+                    "MERGE command cannot affect row a second time",
+                )
+                .with_hint("Ensure that not more than one source row matches any one target row."));
+            }
+            (OwnChange::None | OwnChange::ThisStatement, _) => return Ok(()),
+            (_, WriteKind::Merge) => "updated or deleted",
+            (_, WriteKind::Delete) => "deleted",
+            _ => "updated",
+        };
+        let message =
+            format!("tuple to be {verb} was already modified by an operation triggered by the current command");
+        Err(SqlError::new(SqlState("27000"), message).with_hint(
+            "Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows.",
+        ))
+    }
+
+    pub(super) fn eval_all(&mut self, values: &[Scalar]) -> SqlResult<Vec<Value>> {
+        let mut row = Vec::with_capacity(values.len());
+        for value in values {
+            row.push(self.execution.eval(value)?);
+        }
+        Ok(row)
+    }
+
+    pub(super) fn stored_row(&self, table: &ResultTable, key: &Bytes, value: ColumnId) -> SqlResult<Vec<Datum>> {
+        let Value::Bytea(value) = self.execution.get(value) else {
+            return Err(SqlError::internal("a row without its stored value"));
+        };
+        table.target.codec.decode(key, &Bytes::copy_from_slice(value))
+    }
+
+    /// Computes SET.
+    pub(super) fn assign(
+        &mut self,
+        table: &ResultTable,
+        old_key: Bytes,
+        old: Vec<Datum>,
+        assignments: &[(usize, Scalar)],
+    ) -> SqlResult<Change> {
+        let mut row = old.clone();
+        for (column, value) in assignments {
+            let at = table.positions[*column];
+            row[at] = values::datum(self.execution.eval(value)?, table.table().columns[at].column_type)?;
+        }
+        Ok(Change { old_key, old, row })
+    }
+
+    /// The table that takes a row of the named table, and the row with its columns.
+    pub(super) fn route(&mut self, values: Vec<Value>) -> SqlResult<(Arc<ResultTable>, Vec<Datum>)> {
+        let (oid, values) = match self.is_partitioned() {
+            true => self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?,
+            false => (self.node.relation.oid, values),
+        };
+        let table = self.table(oid)?;
+        let mut row = vec![Datum::Null; table.table().columns.len()];
+        put_visible(table.table(), values, &mut row)?;
+        Ok((table, row))
+    }
+
+    fn is_partitioned(&self) -> bool {
+        self.node.relation.table.as_ref().is_some_and(|named| named.family.partitioned_by.is_some())
+    }
+
+    pub(super) fn generate(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
+        for (at, expression) in &table.generated {
+            row[*at] = expression.eval(row, self.execution.runtime)?;
+        }
+        Ok(())
+    }
+
+    /// All steps of an insert before the write. `None` if a trigger has skipped the row.
+    fn prepare_insert(
+        &mut self,
+        values: Vec<Value>,
+        policy: RowCheck,
+    ) -> SqlResult<Option<(Arc<ResultTable>, Vec<Datum>)>> {
+        let (table, mut row) = self.route(values)?;
+        if !self.fire_before(&table, Operation::Insert, None, Some(&mut row))? {
+            return Ok(None);
+        }
+        self.generate(&table, &mut row)?;
+        if let Some(at) = table.table().row_id() {
+            row[at] = Datum::Int8(self.execution.backend.next_row_id()?);
+        }
+        self.check_policy(policy, &table, &row)?;
+        // A bulk writer checks its rows itself.
+        if self.state.load.as_ref().is_none_or(|load| !load.has_begun()) {
+            self.check_row(&table, &row)?;
+        }
+        Ok(Some((table, row)))
+    }
+
+    /// NOT NULL and CHECK. The error shows the row with the columns of the table that the statement names.
+    fn check_row(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+        table.target.check_row(row, self.execution.runtime).map_err(|error| {
+            if error.detail != Some(failing_row(table.table(), row)) {
+                return error;
+            }
+            error.with_detail(failing_columns(table.table(), row, table.positions.iter().copied()))
+        })
+    }
+
+    fn writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
+        let (reader, storage_id) = (&self.session.reader, table.table().storage_id);
+        let new = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
+        RowWriter {
+            target: &table.target,
+            txn: reader.txn(storage_id),
+            pending: &mut self.execution.state.writes.pending.entry(storage_id).or_insert_with(new).1,
+            evaluator: self.execution.runtime,
+            plant: self.session.constraints.plant,
+        }
+    }
+
+    /// Writes a checked row. The keys in `reserved` are locked and free.
+    pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
+        self.writer(table).insert(row, reserved)?;
+        self.count(table, Operation::Insert, row_bytes(row))?;
+        self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;
+        self.finish_row(Row::Stored(table, row), Operation::Insert)
+    }
+
+    /// `moves`: the row goes on to another partition.
+    fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<Outcome> {
+        if !table.triggers(Operation::Delete).before.is_empty() {
+            if let Some(stale) = self.stale(table, key, RowLockMode::KeyWrite)? {
+                return Ok(stale);
+            }
+            if !self.fire_before(table, Operation::Delete, Some(row), None)? {
+                return Ok(Outcome::Skipped);
+            }
+        }
+        if let Some(stale) = self.stale(table, key, RowLockMode::KeyWrite)? {
+            return Ok(stale);
+        }
+        self.finish_updates()?;
+        self.writer(table).delete(key, row, moves)?;
+        self.count(table, Operation::Delete, row_bytes(row))?;
+        self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
+        if !moves {
+            self.finish_row(Row::Stored(table, row), Operation::Delete)?;
+        }
+        Ok(Outcome::Written)
+    }
+
+    /// Locks the current row. `None` if it is as it was read.
+    fn stale(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Outcome>> {
+        Ok(Some(self.lock(table, key, mode)?)
+            .filter(|version| !matches!(version, RowVersion::Unchanged))
+            .map(Outcome::Stale))
+    }
+
+    pub(super) fn update(&mut self, table: &Arc<ResultTable>, mut change: Change) -> SqlResult<Outcome> {
+        let has_triggers = !table.triggers(Operation::Update).before.is_empty();
+        if has_triggers {
+            if let Some(stale) = self.stale(table, &change.old_key, mode_by_columns(table))? {
+                return Ok(stale);
+            }
+            if !self.fire_before(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
+                return Ok(Outcome::Skipped);
+            }
+        }
+        self.generate(table, &mut change.row)?;
+        if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
+            return self.move_row(table, &change);
+        }
+        self.check_policy(RowCheck::Updated, table, &change.row)?;
+        self.check_row(table, &change.row)?;
+        let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
+        if let Some(stale) = self.stale(
+            table,
+            &change.old_key,
+            if changes_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite },
+        )? {
+            return Ok(stale);
+        }
+        let (new, bytes) = (self.writer(table).begin_update(&change)?, row_bytes(&change.row));
+        let may_wait =
+            self.node.kind == WriteKind::Update && self.state.is_only_write && !self.node.effects.is_observed;
+        if !may_wait || (self.state.unfinished.is_empty() && new.unique_keys().next().is_none()) {
+            self.finish_update(table, &change, new)?;
+            return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);
+        }
+        let finished = self.finish_row(Row::Stored(table, &change.row), Operation::Update);
+        self.state.unfinished.rows.push((Arc::clone(table), change, new));
+        self.state.unfinished.bytes += 3 * bytes;
+        finished?;
+        if self.state.unfinished.bytes > MAX_UNFINISHED_BYTES {
+            self.settle()?;
+        }
+        Ok(Outcome::Written)
+    }
+
+    fn finish_update(&mut self, table: &ResultTable, change: &Change, new: NewVersion) -> SqlResult<()> {
+        self.writer(table).finish_update(new, &change.row)?;
+        self.count(table, Operation::Update, row_bytes(&change.row))?;
+        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)
+    }
+
+    /// Gives the [`UnfinishedUpdates`] their new keys.
+    pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
+        if self.state.unfinished.is_empty() {
+            return Ok(());
+        }
+        let rows = std::mem::take(&mut self.state.unfinished).rows;
+        let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
+        let mut rows = Vec::from_iter(rows.into_iter().map(Some));
+        order
+            .into_iter()
+            .filter_map(|at| rows[at].take())
+            .try_for_each(|(table, change, new)| self.finish_update(&table, &change, new))
+    }
+
+    /// An update whose row leaves its partition is a delete and an insert, with their row triggers (manual, 39.1).
+    fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<Outcome> {
+        if self.node.on_conflict.is_some() {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
+                .with_detail("The result tuple would appear in a different partition than the original tuple."));
+        }
+        if !self.is_partitioned() {
+            return Err(outside(table.table(), &change.row));
+        }
+        let deleted = self.delete(table, &change.old_key, &change.old, true)?;
+        if !matches!(deleted, Outcome::Written) {
+            return Ok(deleted);
+        }
+        let Some((new_table, row)) = self.prepare_insert(named_values(table, &change.row)?, RowCheck::Updated)? else {
+            return self.queue_constraints(table, RowChange::Delete(&change.old)).map(|()| Outcome::Skipped);
+        };
+        self.writer(&new_table).insert(&row, &[])?;
+        self.count(&new_table, Operation::Insert, row_bytes(&row))?;
+        self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], true)?;
+        let mut as_old = change.row.clone();
+        table.positions.iter().zip(&new_table.positions).for_each(|(old, new)| as_old[*old] = row[*new].clone());
+        self.queue_constraints(table, RowChange::Move(&change.old, &as_old))?;
+        self.finish_row(Row::Stored(&new_table, &row), Operation::Update).map(|()| Outcome::Written)
+    }
+}

@@ -1,0 +1,125 @@
+//! INSERT … ON CONFLICT. Each row meets the table as the rows before it have left it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
+use kv::RowLockMode;
+use pg::RowCheck;
+use planner::plan::{OnConflict, ResultTable, WriteCommand};
+use table::write::{
+    conflict::{ConflictCache, ConflictSearch, ConflictingRow},
+    locking::{MAX_ROUNDS, RowVersion, restless},
+};
+
+use super::{
+    Modify,
+    clause::Row,
+    lock::{LockState, mode_by_columns},
+    row::Outcome,
+};
+
+impl<'a> Modify<'a, '_> {
+    fn search(&self, table: &ResultTable) -> ConflictSearch<'a> {
+        let updates = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
+        ConflictSearch {
+            txn: self.session.reader.txn(table.table().storage_id),
+            locking: &self.session.constraints.locking,
+            mode: if updates { mode_by_columns(table) } else { RowLockMode::Probe },
+        }
+    }
+
+    /// Asks about the keys of the rows that are read ahead. A row whose keys a trigger changes asks again by itself.
+    pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
+        let count = self.state.rows.len();
+        self.state.locks.ahead.resize_with(count, LockState::default);
+        // An error is left to the row's own turn.
+        let rows = Vec::from_iter((0..count).map_while(|at| self.expected_keys(at).ok()));
+        let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
+        let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
+        let alike = rows.iter().filter(|(table, _)| is_alike(self.search(table)));
+        let wanted = Vec::from_iter(alike.map(|(table, keys)| (&*table.target, keys.clone())));
+        self.state.conflicts = self.execution.wait(search.prefetch(&wanted))?;
+        self.state.locks.note_request(search.txn);
+        Ok(())
+    }
+
+    fn expected_keys(&mut self, at: usize) -> SqlResult<(Arc<ResultTable>, Vec<Bytes>)> {
+        let WriteCommand::Insert(values) = &self.node.actions[0].command else {
+            return Err(SqlError::internal("ON CONFLICT without INSERT"));
+        };
+        self.state.rows.peek(&self.node.input, at, self.execution);
+        let values = self.eval_all(values)?;
+        let (table, mut row) = self.route(values)?;
+        self.generate(&table, &mut row)?;
+        let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
+        Ok((table, keys))
+    }
+
+    /// Inserts a checked row, or does what the clause says to the row that it meets. Returns whether a row was written.
+    pub(super) fn upsert(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>, clause: &OnConflict) -> SqlResult<bool> {
+        let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
+        let Some((ConflictingRow { key, is_own, .. }, old)) = self.find_conflict(table, &keys)? else {
+            table.arbiters.check_immediate()?;
+            return self.insert(table, &row, &keys).map(|()| true);
+        };
+        let OnConflict::Update { existing, excluded, condition, assignments } = clause else { return Ok(false) };
+        if is_own {
+            return Err(SqlError::new(
+                SqlState::CARDINALITY_VIOLATION,
+                "ON CONFLICT DO UPDATE command cannot affect row a second time",
+            )
+            .with_hint(
+                "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
+            ));
+        }
+        self.state.locks.current = LockState::Current(mode_by_columns(table));
+        self.assign_row(existing, Row::Stored(table, &old), true)?;
+        self.assign_row(excluded, Row::Stored(table, &row), false)?;
+        if self.execution.passes(condition.as_slice())? {
+            self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
+            let change = self.assign(table, key.clone(), old, assignments)?;
+            match self.update(table, change)? {
+                Outcome::Written => return Ok(true),
+                Outcome::Stale(RowVersion::SelfModified(change)) => self.self_modified(change)?,
+                _ => {}
+            }
+        }
+        self.leave_unwritten(key);
+        Ok(false)
+    }
+
+    /// The row that has one of `keys`, decoded. `None`: the keys are reserved.
+    fn find_conflict(
+        &mut self,
+        table: &ResultTable,
+        keys: &[Bytes],
+    ) -> SqlResult<Option<(ConflictingRow, Vec<Datum>)>> {
+        let (search, target) = (self.search(table), &*table.target);
+        for _ in 0..MAX_ROUNDS {
+            let found = match search.find_cached(target, keys, &self.state.conflicts)? {
+                Some(found) => found,
+                None => {
+                    self.settle()?;
+                    if self.state.locks.ahead.is_empty() {
+                        self.state.locks.note_request(search.txn);
+                    }
+                    self.execution.wait(search.find(target, keys))?
+                }
+            };
+            let Some(found) = found else { return Ok(None) };
+            let row = target.codec.decode(&found.key, &found.value)?;
+            // The writer that was waited for may have changed the value.
+            if keys.contains(&found.key)
+                || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
+            {
+                return Ok(Some((found, row)));
+            }
+            self.state.conflicts = ConflictCache::default();
+        }
+        Err(restless())
+    }
+}

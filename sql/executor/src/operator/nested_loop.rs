@@ -1,0 +1,108 @@
+//! Nested loop joins, and lookup joins, which announce a batch of outer rows to the inner side before they join the first.
+
+use std::collections::VecDeque;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{Value, eval::value_bytes};
+use planner::plan::{JoinType, NestedLoop};
+
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+
+/// Rows of the first batch where no LIMIT says otherwise. Each batch is twice the last.
+const FIRST_BATCH_ROWS: u64 = 32;
+/// Larger batches save no more round trips worth their memory.
+const MAX_BATCH_ROWS: u64 = 1024;
+const MAX_BATCH_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct NestedLoopState {
+    outer: Input,
+    inner: Input,
+    inner_demand: Demand,
+    /// Whether the current outer row has had a match; `None` between outer rows.
+    has_match: Option<bool>,
+    /// The values of the outer rows that were read ahead.
+    batch: VecDeque<Value>,
+    batch_rows: u64,
+    next_batch_rows: u64,
+    /// The error behind the batch's last row. It is raised only if the reader gets that far.
+    outer_error: Option<SqlError>,
+}
+
+impl Operator for NestedLoopState {
+    type Node = NestedLoop;
+
+    fn rescan(&mut self, node: NodeRef<NestedLoop>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.outer.rescan(demand.loose());
+        self.inner_demand = match node.join_type {
+            JoinType::Semi | JoinType::Anti if node.conditions.is_empty() => Demand::AtMost(1),
+            JoinType::Semi | JoinType::Anti => Demand::About(1),
+            _ => demand.loose(),
+        };
+        self.batch.clear();
+        (self.has_match, self.batch_rows, self.outer_error) = (None, 0, None);
+        self.next_batch_rows = demand.rows().unwrap_or(FIRST_BATCH_ROWS).clamp(1, MAX_BATCH_ROWS);
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<NestedLoop>, execution: &mut Execution) -> SqlResult<bool> {
+        loop {
+            if self.has_match.is_none() {
+                if !self.next_outer(&node, execution)? {
+                    return Ok(false);
+                }
+                self.inner.rescan(self.inner_demand);
+                self.has_match = Some(false);
+            }
+            if !self.inner.next(&node.inner, execution)? {
+                if self.has_match.take() == Some(false) && matches!(node.join_type, JoinType::Left | JoinType::Anti) {
+                    execution.set_null(&node.inner.output);
+                    return Ok(true);
+                }
+            } else if execution.passes(&node.conditions)? {
+                self.has_match = (!matches!(node.join_type, JoinType::Semi | JoinType::Anti)).then_some(true);
+                if node.join_type != JoinType::Anti {
+                    return Ok(true);
+                }
+            } else {
+                execution.record(node.header, |measured| measured.removed_rows += 1);
+            }
+        }
+    }
+
+    fn prefetch(&mut self, node: NodeRef<NestedLoop>, execution: &mut Execution, demand: Demand) {
+        self.outer.prefetch(&node.outer, execution, demand.loose());
+    }
+}
+
+impl NestedLoopState {
+    fn next_outer(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<bool> {
+        if !node.is_batched {
+            return self.outer.next(&node.outer, execution);
+        }
+        if self.batch_rows == 0 && self.outer_error.is_none() {
+            self.outer_error = self.read_batch(node, execution).err();
+        }
+        if self.batch_rows == 0 {
+            return self.outer_error.take().map_or(Ok(false), Err);
+        }
+        self.batch_rows -= 1;
+        execution.assign(&node.outer.output, self.batch.drain(..node.outer.output.len()));
+        Ok(true)
+    }
+
+    fn read_batch(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<()> {
+        let mut bytes = 0;
+        while self.batch_rows < self.next_batch_rows
+            && bytes < MAX_BATCH_BYTES
+            && self.outer.next(&node.outer, execution)?
+        {
+            bytes += execution.values(&node.outer.output).map(value_bytes).sum::<usize>();
+            self.batch.extend(execution.values(&node.outer.output).cloned());
+            self.batch_rows += 1;
+            self.inner.prefetch(&node.inner, execution, self.inner_demand);
+        }
+        self.next_batch_rows = MAX_BATCH_ROWS.min(self.next_batch_rows * 2);
+        Ok(())
+    }
+}

@@ -1,0 +1,39 @@
+//! Set-returning functions in a select list (PostgreSQL manual, 38.5.9).
+
+use catalog::error::SqlResult;
+use planner::plan::ProjectSet;
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    operator::function_scan::RunningCalls,
+};
+
+#[derive(Default)]
+pub(super) struct ProjectSetState {
+    input: Input,
+    calls: RunningCalls,
+}
+
+impl Operator for ProjectSetState {
+    type Node = ProjectSet;
+
+    fn rescan(&mut self, _: NodeRef<ProjectSet>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.calls = RunningCalls::default();
+        self.input.rescan(demand.loose());
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
+        while !self.calls.next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)? {
+            if !self.input.next(&node.input, execution)? {
+                return Ok(false);
+            }
+            self.calls.start(node.calls.iter().map(|(_, call)| call), execution)?;
+        }
+        Ok(true)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution, demand: Demand) {
+        self.input.prefetch(&node.input, execution, demand.loose());
+    }
+}

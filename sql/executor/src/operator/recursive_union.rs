@@ -1,0 +1,64 @@
+//! WITH RECURSIVE (PostgreSQL manual, 7.8.2). Rows stream, so a LIMIT above ends an endless recursion.
+
+use catalog::error::SqlResult;
+use pg::Value;
+use planner::plan::RecursiveUnion;
+use table::spill::RecordStore;
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    hash_table::KeySet,
+};
+
+#[derive(Default)]
+pub(super) struct RecursiveUnionState {
+    initial: Input,
+    recursive: Input,
+    is_recursing: bool,
+    /// Counts the rounds of all runs.
+    round: i64,
+    /// The rows of this round; `None` while it has none.
+    new_rows: Option<RecordStore>,
+    distinct_rows: Option<KeySet>,
+    record: Vec<u8>,
+}
+
+impl Operator for RecursiveUnionState {
+    type Node = RecursiveUnion;
+
+    fn rescan(&mut self, _: NodeRef<RecursiveUnion>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+        (self.is_recursing, self.new_rows, self.distinct_rows) = (false, None, None);
+        self.initial.rescan(demand.loose());
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<RecursiveUnion>, execution: &mut Execution) -> SqlResult<bool> {
+        loop {
+            let (input, branch) = match self.is_recursing {
+                true => (&mut self.recursive, &node.recursive),
+                false => (&mut self.initial, &node.initial),
+            };
+            if !input.next(&branch.node, execution)? {
+                execution.state.work_tables.retain(|(name, _)| *name != node.work_table);
+                let Some(rows) = self.new_rows.take() else { return Ok(false) };
+                execution.state.work_tables.push((node.work_table, rows));
+                (self.is_recursing, self.round) = (true, self.round + 1);
+                execution.set(node.work_table, Value::Int8(self.round));
+                self.recursive.rescan(Demand::All);
+                continue;
+            }
+            execution.copy_from(branch, node.columns.iter().copied());
+            let spill = &execution.state.spill;
+            if let Some(keys) = &node.distinct {
+                execution.encode_key(keys, &mut self.record)?;
+                if !self.distinct_rows.get_or_insert_with(|| KeySet::new(spill)).insert(&self.record)? {
+                    continue;
+                }
+            }
+            self.record.clear();
+            execution.serialize(&node.columns, &mut self.record);
+            self.new_rows.get_or_insert_with(|| RecordStore::new(spill)).push(&self.record)?;
+            return Ok(true);
+        }
+    }
+}

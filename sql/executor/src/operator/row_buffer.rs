@@ -1,0 +1,142 @@
+//! The input of a node that locks rows: read ahead, so that one request locks many, and tested again where a row has changed.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+    types::{Datum, values},
+};
+use pg::{Value, eval};
+use planner::plan::{ColumnId, Node, RecheckStep, RowIdentity, ScanColumn};
+use table::{codec::locator::Locator, write::Target};
+
+use crate::execution::{Demand, Execution, Input};
+
+/// Rows that are read ahead and locked together at most.
+pub(super) const BATCH_ROWS: usize = 1024;
+/// The same in bytes.
+pub(super) const BATCH_BYTES: usize = 2 << 20;
+
+#[derive(Default)]
+pub(super) struct RowBuffer {
+    input: Input,
+    /// The values of [`Node::output`] of the rows that were read ahead.
+    rows: VecDeque<Vec<Value>>,
+    /// The error that has ended the reading ahead. It counts when the rows before it are done.
+    error: Option<SqlError>,
+    /// The input's last row, while the registers hold another.
+    last: Option<Vec<Value>>,
+}
+
+impl RowBuffer {
+    pub fn rescan(&mut self, demand: Demand) {
+        self.input.rescan(demand);
+        self.rows.clear();
+        (self.error, self.last) = (None, None);
+    }
+
+    /// How many rows are read ahead.
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Reads up to `count` rows ahead, unless some are left.
+    pub fn fill(&mut self, input: &Node, execution: &mut Execution, count: usize) {
+        if !self.rows.is_empty() || self.error.is_some() {
+            return;
+        }
+        let mut bytes = 0;
+        while self.rows.len() < count && bytes < BATCH_BYTES {
+            match self.read(input, execution) {
+                Ok(true) => self.rows.push_back(execution.values(&input.output).cloned().collect()),
+                end => return self.error = end.err(),
+            }
+            bytes += execution.values(&input.output).map(eval::value_bytes).sum::<usize>();
+        }
+        self.last = self.rows.back().cloned();
+    }
+
+    /// One value of a row that is read ahead.
+    pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
+        input.output.iter().position(|known| *known == column).map_or(&Value::Null, |at| &self.rows[row][at])
+    }
+
+    /// Assigns a row that is read ahead, and keeps it.
+    pub fn peek(&self, input: &Node, row: usize, execution: &mut Execution) {
+        execution.assign(&input.output, self.rows[row].iter().cloned());
+    }
+
+    /// Assigns the next row.
+    pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(row) = self.rows.pop_front() else {
+            return self.error.take().map_or_else(|| self.read(input, execution), Err);
+        };
+        execution.assign(&input.output, row);
+        execution.tick().map(|()| true)
+    }
+
+    fn read(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
+        if let Some(last) = self.last.take() {
+            execution.assign(&input.output, last);
+        }
+        self.input.next(input, execution)
+    }
+
+    /// Replaces one table's part of the current row by a newer version, which `member` stores under this key and value.
+    pub fn replace(
+        &mut self,
+        input: &Node,
+        identity: &RowIdentity,
+        member: &Table,
+        (key, value): (&Bytes, &Bytes),
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
+        let target = Target::of(member);
+        let row = target.codec.decode(key, value)?;
+        for (register, column) in identity.columns.iter().filter(|(register, _)| input.output.contains(register)) {
+            let value = match column {
+                ScanColumn::Column(at) => {
+                    let Some(at) = member.position(&identity.table.columns[*at].name) else { continue };
+                    values::value(&row[at], member.columns[at].column_type)?
+                }
+                ScanColumn::Ctid => ctid(&target, &row)?,
+                ScanColumn::RowKey => Value::Bytea(key.to_vec()),
+                ScanColumn::RowValue => Value::Bytea(value.to_vec()),
+                ScanColumn::TableOid => continue,
+            };
+            execution.set(*register, value);
+        }
+        Ok(())
+    }
+}
+
+/// Whether the current row still belongs to the result after [`RowBuffer::replace`] (PostgreSQL's EvalPlanQual).
+pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execution) -> SqlResult<bool> {
+    for step in steps {
+        match (step, execution.eval(step.scalar())?) {
+            (RecheckStep::Assign(column, _), value) => execution.set(*column, value),
+            (_, Value::Bool(true)) => {}
+            (RecheckStep::Condition(_), _) => return Ok(false),
+            (RecheckStep::OuterJoin(_, columns), _) => {
+                columns
+                    .iter()
+                    .filter(|column| input.output.contains(column))
+                    .for_each(|column| execution.set(*column, Value::Null));
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// The oid of a row's table and the row's key, from the values of a [`RowIdentity`]. `None` where an outer join has found no row.
+pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
+    let Value::Bytea(key) = key else { return None };
+    Some((table_oid.as_oid()?, Bytes::copy_from_slice(key)))
+}
+
+pub(super) fn ctid(target: &Target, row: &[Datum]) -> SqlResult<Value> {
+    Ok(Locator::of(&target.codec, &Vec::from_iter(target.table.key.iter().map(|at| row[*at].clone())))?.value())
+}

@@ -1,0 +1,163 @@
+//! The row keys that several indexes give together, ascending and distinct (PostgreSQL's BitmapAnd and BitmapOr).
+//!
+//! The scan's filter tests every row again, so an intersection may leave out its large parts. A union is sorted, and spills.
+
+use std::collections::BTreeSet;
+
+use bytes::{Bytes, BytesMut};
+use catalog::error::SqlResult;
+use planner::plan::{KeySpans, Scan, Spans};
+use table::{
+    codec::IndexCodec,
+    read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
+};
+
+use super::{count_scan, cursor_of, txn_of};
+use crate::{
+    execution::{Execution, NodeRef},
+    sorter::Sorter,
+};
+
+/// The parts of an intersection are read up to each of these numbers of keys in turn, until one of them ends.
+const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
+/// Fetching a row costs about as much as reading so many entries.
+const ENTRIES_PER_ROW: usize = 8;
+/// Keys of one cursor.
+const CURSOR_KEYS: usize = 1024;
+
+/// Takes a row key, and returns whether it wants more.
+type KeySink<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
+
+pub(super) struct RowKeys {
+    sorter: Sorter,
+    last: Bytes,
+    batch_rows: usize,
+    has_ended: bool,
+}
+
+impl RowKeys {
+    /// Reads the indexes. `batch_rows` is for the first fetch of rows.
+    pub(super) fn collect(
+        node: NodeRef<Scan>,
+        spans: KeySpans,
+        batch_rows: usize,
+        execution: &mut Execution,
+    ) -> SqlResult<Self> {
+        let mut counted = Vec::new();
+        count_scans(&node, &spans, &mut counted, execution);
+        let mut sorter = Sorter::new(&execution.state.spill, None);
+        visit(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
+        Ok(RowKeys { sorter, last: Bytes::new(), batch_rows, has_ended: false })
+    }
+
+    /// A cursor over the next keys; `None` at the end.
+    pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
+        let mut keys = Vec::new();
+        while !self.has_ended && keys.len() < CURSOR_KEYS {
+            match self.sorter.next()? {
+                Some((key, _)) if *key == *self.last => {}
+                Some((key, _)) => {
+                    self.last = Bytes::copy_from_slice(key);
+                    keys.push(self.last.clone());
+                }
+                None => self.has_ended = true,
+            }
+        }
+        Ok((!keys.is_empty()).then(|| IndexCursor::of_keys(keys, std::mem::replace(&mut self.batch_rows, CURSOR_KEYS))))
+    }
+}
+
+/// Counts one scan of each index.
+fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, execution: &Execution) {
+    match spans {
+        KeySpans::Index(index, _) => {
+            let id = index.as_ref().map(|index| index.descriptor.id);
+            if !counted.contains(&id) {
+                counted.push(id);
+                count_scan(node, index.as_deref(), false, execution);
+            }
+        }
+        KeySpans::And(parts) | KeySpans::Or(parts) => {
+            parts.iter().for_each(|part| count_scans(node, part, counted, execution))
+        }
+    }
+}
+
+/// Gives a superset of the row keys to `sink`, in any order and perhaps twice. `false`: the sink has stopped it.
+fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink: KeySink<'_>) -> SqlResult<bool> {
+    match spans {
+        KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
+        KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
+        KeySpans::Or(parts) => all(parts, |part| visit(node, part, execution, sink)),
+        KeySpans::And(parts) => match intersect(node, parts, execution)? {
+            Some(keys) => all(keys, |key| sink(&key)),
+            None => all(parts.first(), |part| visit(node, part, execution, sink)),
+        },
+    }
+}
+
+fn all<T>(items: impl IntoIterator<Item = T>, test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
+    items.into_iter().map(test).find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
+}
+
+fn visit_index(
+    node: NodeRef<Scan>,
+    index: Option<&IndexCodec>,
+    spans: Spans,
+    execution: &mut Execution,
+    sink: KeySink<'_>,
+) -> SqlResult<bool> {
+    let (mut cursor, mut row_key, mut entry_bytes) = ([cursor_of(spans, FIRST_BATCH_ROWS)], BytesMut::new(), 0);
+    loop {
+        execution.tick()?;
+        match cursor[0].step() {
+            Step::Row(key, value) => {
+                row_key.clear();
+                match index {
+                    Some(index) => index.append_row_key(key, value, &mut row_key)?,
+                    None => row_key.extend_from_slice(key),
+                }
+                if !sink(&row_key)? {
+                    return Ok(false);
+                }
+            }
+            Step::Pending => {
+                let read = IndexRead { txn: &txn_of(node, execution), rows_of: None, reverse: false };
+                execution.wait(read.fill(&mut cursor, &mut entry_bytes))?;
+            }
+            Step::End => return Ok(true),
+        }
+    }
+}
+
+/// The keys of a small part, without those that the parts which are worth reading lack. `None`: all parts are large.
+fn intersect(
+    node: NodeRef<Scan>,
+    parts: &[KeySpans],
+    execution: &mut Execution,
+) -> SqlResult<Option<BTreeSet<Vec<u8>>>> {
+    let mut read = |part: &KeySpans, mut limit: usize, among: Option<&BTreeSet<Vec<u8>>>| -> SqlResult<_> {
+        let mut keys = BTreeSet::new();
+        let has_ended = visit(node, part, execution, &mut |key| {
+            if among.is_none_or(|among| among.contains(key)) {
+                keys.insert(key.to_vec());
+            }
+            limit -= 1;
+            Ok(limit > 0)
+        })?;
+        Ok(has_ended.then_some(keys))
+    };
+    for limit in INTERSECTION_LIMITS {
+        for (at, part) in parts.iter().enumerate() {
+            let Some(mut keys) = read(part, limit, None)? else { continue };
+            for other in parts[at + 1..].iter().chain(&parts[..at]) {
+                if keys.len() > ENTRIES_PER_ROW {
+                    keys =
+                        read(other, FIRST_BATCH_ROWS.max(keys.len() * ENTRIES_PER_ROW), Some(&keys))?.unwrap_or(keys);
+                }
+            }
+            return Ok(Some(keys));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,209 @@
+//! Scans of stored tables: sequential, by an index, index-only, and by a set of row keys.
+//!
+//! The runs that a lookup join announces wait in a queue. The first of them that reads also reads for those behind it.
+
+mod key_set;
+mod output;
+mod sample;
+
+use std::collections::VecDeque;
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    system::oids,
+};
+use planner::plan::{Access, IndexScan, Scan, Spans};
+use smallvec::SmallVec;
+use table::{
+    codec::IndexCodec,
+    counters::Counter,
+    read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
+};
+
+use self::{key_set::RowKeys, output::Output, sample::Sampler};
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+
+/// Announced runs that are kept. It is above a lookup join's batch, and bounds the queue of a scan whose runs are all left out.
+const MAX_ANNOUNCEMENTS: usize = 2048;
+
+/// A run that will probably come.
+struct Announcement {
+    /// The outer registers, serialized.
+    outer: SmallVec<[u8; 24]>,
+    /// Its spans could not be computed.
+    error: Option<Box<SqlError>>,
+}
+
+#[derive(Default)]
+pub(super) struct ScanState {
+    cursor: IndexCursor,
+    announcements: VecDeque<Announcement>,
+    /// One for each announcement.
+    queue: VecDeque<IndexCursor>,
+    /// The queue has been read for, so the next announcement begins a new batch.
+    is_queue_used: bool,
+    outer: Vec<u8>,
+    /// Of a key set: the keys that `cursor` has not got yet.
+    row_keys: Option<Box<RowKeys>>,
+    /// See [`Scan::proves_last_condition`].
+    skips_last_condition: bool,
+    sampler: Option<Sampler>,
+    output: Option<Output>,
+    row_bytes: usize,
+}
+
+impl Operator for ScanState {
+    type Node = Scan;
+
+    fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        let rows = first_batch_rows(&node, demand);
+        self.output.get_or_insert_with(|| Output::new(&node, execution)).restart();
+        if let Some(sample) = &node.sample {
+            self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
+        }
+        self.row_keys = None;
+        self.cursor = match &node.access {
+            Access::Index(scan) => {
+                count_scan(&node, scan.bounds.index.as_deref(), scan.bounds.is_unbounded(), execution);
+                self.announced(node, execution).unwrap_or_else(|| open(scan, rows, execution))?
+            }
+            Access::KeySet(set) => {
+                self.skips_last_condition =
+                    node.proves_last_condition(execution).map_err(|error| execution.whole_error(error))?;
+                match set.resolve(&node.table, execution).map_err(|error| execution.whole_error(error))? {
+                    Some(spans) => {
+                        self.row_keys = Some(Box::new(RowKeys::collect(node, spans, rows, execution)?));
+                        IndexCursor::default()
+                    }
+                    None => {
+                        count_scan(&node, None, true, execution);
+                        IndexCursor::of_ranges(vec![node.table.rows()], rows)
+                    }
+                }
+            }
+        };
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<bool> {
+        loop {
+            match self.cursor.step() {
+                Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.takes(key)) => {}
+                Step::Row(key, value) => {
+                    if let Some(output) = &mut self.output
+                        && output.offer(&node, key, value, self.skips_last_condition, execution)?
+                    {
+                        return Ok(true);
+                    }
+                    execution.record(node.header, |measured| measured.removed_rows += 1);
+                }
+                Step::Pending => self.fill(node, execution)?,
+                Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
+                    Some(cursor) => self.cursor = cursor,
+                    None => return Ok(false),
+                },
+            }
+            execution.tick()?;
+        }
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) {
+        let Access::Index(scan) = &node.access else { return };
+        if scan.bounds.is_unbounded() || node.header.outer_columns.is_empty() {
+            return;
+        }
+        if std::mem::take(&mut self.is_queue_used) || self.queue.len() == MAX_ANNOUNCEMENTS {
+            self.announcements.clear();
+            self.queue.clear();
+        }
+        let (cursor, error) = match open(scan, first_batch_rows(&node, demand), execution) {
+            Ok(cursor) => (cursor, None),
+            Err(error) => (IndexCursor::default(), Some(Box::new(error))),
+        };
+        self.outer.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer);
+        self.announcements.push_back(Announcement { outer: SmallVec::from_slice(&self.outer), error });
+        self.queue.push_back(cursor);
+    }
+}
+
+impl ScanState {
+    /// The cursor of the run that begins, if the run was announced. The runs before it were left out.
+    fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
+        self.announcements.front()?;
+        self.is_queue_used = true;
+        self.outer.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer);
+        for _ in 0..self.announcements.iter().position(|announcement| *announcement.outer == *self.outer)? {
+            self.announcements.pop_front();
+            self.queue.pop_front();
+        }
+        let (announcement, cursor) = self.announcements.pop_front().zip(self.queue.pop_front())?;
+        Some(announcement.error.map_or(Ok(cursor), |error| Err(*error)))
+    }
+
+    #[inline(never)]
+    fn fill(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
+        let is_index_only = self.output.as_ref().is_some_and(Output::is_index_only);
+        let (rows_of, reverse) = match &node.access {
+            Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
+            Access::KeySet(_) => (None, false),
+        };
+        let txn = txn_of(node, execution);
+        let read = IndexRead { txn: &txn, rows_of, reverse };
+        if self.queue.is_empty() {
+            return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.row_bytes));
+        }
+        self.queue.push_front(std::mem::take(&mut self.cursor));
+        let result = execution.wait(read.fill(self.queue.make_contiguous(), &mut self.row_bytes));
+        self.cursor = self.queue.pop_front().unwrap_or_default();
+        result
+    }
+}
+
+/// The transaction that a scan reads through. Under EXPLAIN ANALYZE it counts its requests for the node.
+fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow<'a, kv::Txn> {
+    let txn = execution.state.reader.txn(node.table.storage_id);
+    match execution.state.instrumentation.get(node.header.id) {
+        Some(measured) => std::borrow::Cow::Owned(txn.counting(&measured.round_trips)),
+        None => std::borrow::Cow::Borrowed(txn),
+    }
+}
+
+fn open(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
+    let mut spans = scan.bounds.spans(execution).map_err(|error| execution.whole_error(error))?;
+    match &mut spans {
+        _ if !scan.is_backward => {}
+        Spans::Keys(keys) => keys.reverse(),
+        Spans::Ranges(ranges) => ranges.reverse(),
+    }
+    Ok(cursor_of(spans, rows))
+}
+
+fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {
+    match spans {
+        Spans::Keys(keys) => IndexCursor::of_keys(keys, rows),
+        Spans::Ranges(ranges) => IndexCursor::of_ranges(ranges, rows),
+    }
+}
+
+/// Where a filter may reject rows, some more than the demand cost less than a second request.
+fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
+    const SPARE_ROWS: u64 = 3;
+    let rows = match demand.rows() {
+        None => return FIRST_BATCH_ROWS,
+        Some(rows) if node.filter.is_empty() => rows,
+        Some(rows) => rows.saturating_add(rows / 4 + SPARE_ROWS),
+    };
+    rows.min(kv::SHORT_SCAN_ROWS) as usize
+}
+
+/// For `seq_scan` and `idx_scan` of the statistics views.
+fn count_scan(node: &Scan, index: Option<&IndexCodec>, is_unbounded: bool, execution: &Execution) {
+    let oid = match index {
+        Some(index) => oids::of(index.descriptor.id),
+        None if is_unbounded => oids::of(node.table.id),
+        None => oids::primary_index(&node.table),
+    };
+    execution.state.reader.count(Counter::Scans, oid, 1);
+}

@@ -1,0 +1,173 @@
+//! From a stored row or an index entry to the scan's registers, and through its filter.
+
+use bytes::BytesMut;
+use catalog::{error::SqlResult, system::oids};
+use pg::{Value, eval::as_column, tree::ExprKind};
+use planner::plan::{Access, ColumnId, Scan, ScanColumn};
+use table::codec::{
+    IndexCodec, KeyDecoder, RowDecoder, TableCodec,
+    locator::{self, Locator},
+};
+
+use crate::{execution::Execution, hash_table::KeySet};
+
+/// After so many rows a scan is long enough to repay the planning of its decoding. A prime, because it is also the stride at
+/// which enum labels are learned.
+const LONG_SCAN_ROWS: u64 = 61;
+
+pub(super) struct Output {
+    /// The columns that are decoded before the filter.
+    early: RowDecoder,
+    /// Those that only rows which pass need.
+    late: Option<Box<RowDecoder>>,
+    /// Of an index-only scan: the index's columns, and the current row's key.
+    entry: Option<(KeyDecoder, BytesMut)>,
+    has_system_columns: bool,
+    locators: Option<Box<Locators>>,
+    rows: u64,
+}
+
+/// What `ctid` needs.
+struct Locators {
+    codec: TableCodec,
+    current: Locator,
+    /// The hashed locators that this run has given.
+    given: Option<KeySet>,
+}
+
+/// The positions of the scan's stored columns, with their registers.
+fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
+    node.columns.iter().filter_map(|(register, column)| match column {
+        ScanColumn::Column(at) => Some((*at, register.index())),
+        _ => None,
+    })
+}
+
+fn covering_index(node: &Scan) -> Option<&IndexCodec> {
+    let Access::Index(scan) = &node.access else { return None };
+    scan.bounds.index.as_deref().filter(|_| scan.is_index_only)
+}
+
+impl Output {
+    pub(super) fn new(node: &Scan, execution: &Execution) -> Self {
+        // An entry does not tell the snapshot's row from the transaction's own under the same key.
+        let index = covering_index(node).filter(|_| !execution.state.reader.main().has_reinserted());
+        let (early, entry) = match index {
+            Some(index) => {
+                let mut columns = stored_columns(node).collect();
+                let entry = KeyDecoder::of_index(&node.table, index, &mut columns);
+                (RowDecoder::new(&node.table, columns), Some((entry, BytesMut::new())))
+            }
+            None => (RowDecoder::new(&node.table, stored_columns(node)), None),
+        };
+        let has_system_columns = stored_columns(node).count() < node.columns.len();
+        Output { early, late: None, entry, has_system_columns, locators: None, rows: 0 }
+    }
+
+    /// It takes index entries, not rows.
+    pub(super) fn is_index_only(&self) -> bool {
+        self.entry.is_some()
+    }
+
+    /// A new run begins.
+    pub(super) fn restart(&mut self) {
+        self.locators.iter_mut().for_each(|locators| locators.given = None);
+    }
+
+    /// Assigns a row, and returns whether it passes the filter. 54000 when it has the `ctid` of an earlier row.
+    #[inline]
+    pub(super) fn offer(
+        &mut self,
+        node: &Scan,
+        key: &[u8],
+        value: &[u8],
+        skips_last_condition: bool,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        self.rows += 1;
+        if self.rows.is_multiple_of(LONG_SCAN_ROWS) && self.entry.is_none() {
+            self.adapt(node, value)?;
+        }
+        let (key, value) = match &mut self.entry {
+            Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
+                decoder.decode(key, &mut execution.state.registers)?;
+                row_key.clear();
+                index.append_row_key(key, value, row_key)?;
+                (&row_key[..], &[][..])
+            }
+            _ => (key, value),
+        };
+        self.early.decode(key, value, &mut execution.state.registers)?;
+        if self.has_system_columns {
+            assign_system_columns(node, (key, value), &mut self.locators, &mut execution.state.registers)?;
+        }
+        if !execution.passes(&node.filter[..node.filter.len() - usize::from(skips_last_condition)])? {
+            return Ok(false);
+        }
+        if let Some(late) = &self.late {
+            late.decode(key, value, &mut execution.state.registers)?;
+        }
+        if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact()) {
+            let given = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
+            if !given.insert(&locators.current.to_bytes())? {
+                return Err(locator::ambiguous());
+            }
+        }
+        Ok(true)
+    }
+
+    #[cold]
+    fn adapt(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
+        if self.rows == LONG_SCAN_ROWS && !node.filter.is_empty() {
+            let (early, late): (Vec<_>, Vec<_>) =
+                stored_columns(node).partition(|(_, register)| filter_reads(node, *register));
+            self.early = RowDecoder::new(&node.table, early);
+            self.late = Some(Box::new(RowDecoder::new(&node.table, late)));
+        }
+        self.late
+            .as_deref_mut()
+            .into_iter()
+            .chain([&mut self.early])
+            .try_for_each(|decoder| decoder.learn_labels(value))
+    }
+}
+
+/// A subquery may read any register.
+fn filter_reads(node: &Scan, register: usize) -> bool {
+    node.filter.iter().any(|condition| {
+        let reader = condition.expr().find(0, &mut |part, _| {
+            let reads =
+                matches!(part.kind, ExprKind::SubColumn(_)) || as_column(part).map(ColumnId::index) == Some(register);
+            reads.then_some(())
+        });
+        reader.is_some()
+    })
+}
+
+fn assign_system_columns(
+    node: &Scan,
+    (key, value): (&[u8], &[u8]),
+    locators: &mut Option<Box<Locators>>,
+    registers: &mut [Value],
+) -> SqlResult<()> {
+    for (register, column) in &node.columns {
+        match (column, &mut registers[register.index()]) {
+            (ScanColumn::Column(_), _) => {}
+            (ScanColumn::RowKey, Value::Bytea(old)) => key.clone_into(old),
+            (ScanColumn::RowValue, Value::Bytea(old)) => value.clone_into(old),
+            (ScanColumn::RowKey, out) => *out = Value::Bytea(key.to_vec()),
+            (ScanColumn::RowValue, out) => *out = Value::Bytea(value.to_vec()),
+            (ScanColumn::TableOid, out) => *out = Value::Oid(oids::of(node.table.id)),
+            (ScanColumn::Ctid, out) => {
+                let locators = locators.get_or_insert_with(|| {
+                    Box::new(Locators { codec: TableCodec::new(&node.table), current: Locator::default(), given: None })
+                });
+                let row = locators.codec.decode_key(key)?;
+                locators.current =
+                    Locator::of(&locators.codec, &Vec::from_iter(node.table.key.iter().map(|at| row[*at].clone())))?;
+                *out = locators.current.value();
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! TABLESAMPLE. A table has no pages, so SYSTEM chooses row by row as BERNOULLI does: by a hash of the seed and the row's key.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::Value;
+use planner::plan::TableSample;
+use proto::keyspace::PREFIX_LEN;
+
+use crate::execution::Execution;
+
+const INVALID_ARGUMENT: SqlState = SqlState("2202H");
+const INVALID_REPEAT: SqlState = SqlState("2202G");
+
+#[derive(Clone, Copy)]
+pub(super) struct Sampler {
+    seed: u64,
+    /// Rows whose 32-bit hash is below this are taken.
+    cutoff: u64,
+}
+
+impl Sampler {
+    /// Computes the arguments. Without REPEATABLE the runs of one scan share a seed, which `earlier` has.
+    pub(super) fn new(sample: &TableSample, earlier: Option<Sampler>, execution: &mut Execution) -> SqlResult<Self> {
+        let Value::Float4(percentage) = execution.eval(&sample.percentage)? else {
+            return Err(SqlError::new(INVALID_ARGUMENT, "TABLESAMPLE parameter cannot be null"));
+        };
+        let seed = match (sample.seed.as_ref().map(|seed| execution.eval(seed)).transpose()?, earlier) {
+            (Some(Value::Float8(seed)), _) => (seed + 0.0).to_bits(),
+            (Some(_), _) => {
+                return Err(SqlError::new(INVALID_REPEAT, "TABLESAMPLE REPEATABLE parameter cannot be null"));
+            }
+            (None, Some(earlier)) => earlier.seed,
+            (None, None) => execution.state.reader.main().start_ts().0 ^ execution.backend.elapsed().as_nanos() as u64,
+        };
+        if !(0.0..=100.0).contains(&percentage) {
+            return Err(SqlError::new(INVALID_ARGUMENT, "sample percentage must be between 0 and 100"));
+        }
+        Ok(Sampler { seed, cutoff: (f64::from(percentage) / 100.0 * (1_u64 << 32) as f64).round() as u64 })
+    }
+
+    pub(super) fn takes(self, key: &[u8]) -> bool {
+        let mut hasher = DefaultHasher::new();
+        (self.seed, key.get(PREFIX_LEN..)).hash(&mut hasher);
+        hasher.finish() >> 32 < self.cutoff
+    }
+}

@@ -1,0 +1,68 @@
+//! INTERSECT and EXCEPT (PostgreSQL manual, 7.4).
+//!
+//! Both inputs go into one sort, with the right rows of a key before its left rows. Each right row then pairs off with a left row.
+
+use catalog::error::SqlResult;
+use planner::plan::SetOp;
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    operator::distinct::starts_group,
+    sorter::Sorter,
+};
+
+/// The last byte of a sort key.
+const RIGHT: u8 = 0;
+const LEFT: u8 = 1;
+
+#[derive(Default)]
+pub(super) struct SetOpState {
+    left: Input,
+    right: Input,
+    sorter: Option<Sorter>,
+    last_key: Option<Vec<u8>>,
+    /// Rows with that key so far.
+    left_rows: u64,
+    right_rows: u64,
+}
+
+impl Operator for SetOpState {
+    type Node = SetOp;
+
+    fn rescan(&mut self, node: NodeRef<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+        self.last_key = None;
+        let (sorter, mut key) = (self.sorter.insert(Sorter::new(&execution.state.spill, None)), Vec::new());
+        for (input, branch, side) in [(&mut self.left, &node.left, LEFT), (&mut self.right, &node.right, RIGHT)] {
+            input.rescan(Demand::All);
+            let stored = if side == LEFT { &node.columns[..] } else { &[] };
+            while input.next(&branch.node, execution)? {
+                execution.copy_from(branch, node.columns.iter().copied());
+                execution.encode_key(&node.keys, &mut key)?;
+                key.push(side);
+                sorter.push(&key, |row| execution.serialize(stored, row))?;
+            }
+        }
+        execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<SetOp>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(sorter) = &mut self.sorter else { return Ok(false) };
+        while let Some(([key @ .., side], row)) = sorter.next()? {
+            execution.tick()?;
+            if starts_group(&mut self.last_key, key) {
+                (self.left_rows, self.right_rows) = (0, 0);
+            }
+            if *side == RIGHT {
+                self.right_rows += 1;
+                continue;
+            }
+            self.left_rows += 1;
+            let is_paired = self.left_rows <= self.right_rows;
+            if is_paired == node.intersects && (node.all || self.left_rows == 1) {
+                return execution.deserialize(&node.columns, row).map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,132 @@
+//! ORDER BY: whole, bounded by a LIMIT above, or group by group where the input is sorted by the first keys.
+
+use std::cmp::Ordering;
+
+use catalog::error::SqlResult;
+use pg::Value;
+use planner::plan::{Sort, SortKey};
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef, Operator},
+    sorter::Sorter,
+};
+
+/// An incremental sort takes whole groups until it has so many rows, because each batch has a fixed cost.
+const INCREMENTAL_ROWS: u64 = 32;
+
+#[derive(Default)]
+pub(super) struct SortState {
+    input: Input,
+    sorter: Option<Sorter>,
+    /// How many more rows can be asked for.
+    bound: Option<u64>,
+    /// The first row of the next batch of an incremental sort, serialized.
+    lookahead: Option<Vec<u8>>,
+}
+
+impl Operator for SortState {
+    type Node = Sort;
+
+    fn rescan(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.bound = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
+        (self.sorter, self.lookahead) = (None, None);
+        self.input.rescan(input_demand(&node, demand));
+        self.sort_batch(node, execution)
+    }
+
+    fn next(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<bool> {
+        while let Some(sorter) = &mut self.sorter {
+            if let Some((_, row)) = sorter.next()? {
+                self.bound = self.bound.map(|rows| rows.saturating_sub(1));
+                return execution.deserialize(&node.header.output, row).map(|()| true);
+            }
+            self.sorter = None;
+            if self.lookahead.is_some() {
+                self.sort_batch(node, execution)?;
+            }
+        }
+        Ok(false)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) {
+        self.input.prefetch(&node.input, execution, input_demand(&node, demand));
+    }
+}
+
+impl SortState {
+    fn sort_batch(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
+        let mut sorter = Sorter::new(&execution.state.spill, self.bound.and_then(|rows| rows.try_into().ok()));
+        match node.keys.iter().all(|key| key.order.is_encodable()) {
+            true => self.fill(&mut sorter, node, execution)?,
+            false => self.fill_by_comparisons(&mut sorter, node, execution)?,
+        }
+        execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+        self.sorter = Some(sorter);
+        Ok(())
+    }
+
+    fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
+        let enough = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
+        let (mut key, mut last_group) = (Vec::new(), Vec::new());
+        for count in 1.. {
+            match self.lookahead.take() {
+                Some(row) => execution.deserialize(&node.input.output, &row)?,
+                None if self.input.next(&node.input, execution)? => {}
+                None => break,
+            }
+            execution.encode_key(&node.keys, &mut key)?;
+            if !key.starts_with(&last_group) {
+                execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
+                break;
+            }
+            if count == enough {
+                execution.encode_key(&node.keys[..node.presorted], &mut last_group)?;
+            }
+            sorter.push(&key, |row| execution.serialize(&node.header.output, row))?;
+        }
+        Ok(())
+    }
+
+    /// For `ORDER BY … USING` an operator whose order has no byte form. This sort is in memory.
+    fn fill_by_comparisons(
+        &mut self,
+        sorter: &mut Sorter,
+        node: NodeRef<Sort>,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        let mut rows = Vec::new();
+        while self.input.next(&node.input, execution)? {
+            let mut row = Vec::new();
+            execution.serialize(&node.header.output, &mut row);
+            rows.push((node.keys.iter().map(|key| execution.get(key.column).clone()).collect(), row));
+        }
+        merge_sort(rows, &node.keys, execution)?
+            .into_iter()
+            .try_for_each(|(_, row)| sorter.push(&[], |bytes| bytes.extend(row)))
+    }
+}
+
+fn input_demand(node: &Sort, demand: Demand) -> Demand {
+    demand.rows().filter(|_| node.presorted > 0).map_or(Demand::All, |rows| Demand::About(rows.saturating_add(1)))
+}
+
+type KeyAndRow = (Vec<Value>, Vec<u8>);
+
+/// The standard library's sorts cannot fail, and may panic if the order is not total.
+fn merge_sort(mut rows: Vec<KeyAndRow>, keys: &[SortKey], execution: &mut Execution) -> SqlResult<Vec<KeyAndRow>> {
+    if rows.len() < 2 {
+        return Ok(rows);
+    }
+    let mut right = merge_sort(rows.split_off(rows.len() / 2), keys, execution)?.into_iter().peekable();
+    let mut left = merge_sort(rows, keys, execution)?.into_iter().peekable();
+    let mut sorted = Vec::new();
+    while let (Some((first, _)), Some((second, _))) = (left.peek(), right.peek()) {
+        execution.tick()?;
+        let mut orders =
+            keys.iter().enumerate().map(|(at, key)| key.order.compare(&first[at], &second[at], execution.runtime));
+        let order = orders.find(|order| !matches!(order, Ok(Ordering::Equal))).transpose()?;
+        sorted.extend(if order == Some(Ordering::Greater) { right.next() } else { left.next() });
+    }
+    sorted.extend(left.chain(right));
+    Ok(sorted)
+}

@@ -1,0 +1,74 @@
+//! Scans of system tables and of sequences. The session makes their rows once for each scan of an execution.
+
+use std::{ops::Range, sync::Arc};
+
+use catalog::{
+    error::SqlResult,
+    system::{oids, table::SystemTable},
+};
+use pg::Value;
+use planner::plan::{SystemRelation, SystemScan};
+
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct SystemScanState {
+    table: Option<Arc<SystemTable>>,
+    /// For each of the node's columns, its place in the rows.
+    places: Vec<Option<usize>>,
+    /// The rows that the key has found; `None`: all.
+    found: Option<Vec<usize>>,
+    /// What is left of them.
+    rest: Range<usize>,
+}
+
+impl Operator for SystemScanState {
+    type Node = SystemScan;
+
+    fn rescan(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+        let table = match &mut self.table {
+            Some(table) => table,
+            none => {
+                let table = execution.backend.system_table(&node, execution.state.reader.main())?;
+                self.places = node.columns.iter().map(|(_, name)| table.place(name)).collect();
+                none.insert(table)
+            }
+        };
+        self.found = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
+            Some(key) => table.find(&key.column, &execution.eval(&key.value)?),
+            None => None,
+        };
+        self.rest = 0..self.found.as_ref().map_or(table.rows().len(), Vec::len);
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(table) = &self.table else { return Ok(false) };
+        for at in self.rest.by_ref() {
+            let row = &table.rows()[self.found.as_ref().map_or(at, |found| found[at])];
+            for ((register, name), place) in node.columns.iter().zip(&self.places) {
+                match (place.map(|place| &row[place]), &mut execution.state.registers[register.index()]) {
+                    (Some(Value::Text(text)), Value::Text(old)) => old.clone_from(text),
+                    (Some(value), out) => *out = value.clone(),
+                    (None, out) if name == "tableoid" => *out = Value::Oid(oid_of(&node.relation)),
+                    (None, out) => *out = Value::Null,
+                }
+            }
+            if execution.passes(&node.filter)? {
+                return Ok(true);
+            }
+            execution.record(node.header, |measured| measured.removed_rows += 1);
+            execution.tick()?;
+        }
+        Ok(false)
+    }
+}
+
+fn oid_of(relation: &SystemRelation) -> u32 {
+    match relation {
+        SystemRelation::Table { oid, schema, name } => {
+            pg::relations::named(schema, name).map_or(*oid, |known| known.oid)
+        }
+        SystemRelation::Sequence(sequence) => oids::of(sequence.id),
+    }
+}

@@ -1,0 +1,40 @@
+//! Reads OLD TABLE or NEW TABLE of the running trigger.
+
+use std::sync::Arc;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::Value;
+use planner::plan::TransitionScan;
+use table::spill::RecordCursor;
+
+use crate::{
+    execution::{Demand, Execution, NodeRef, Operator},
+    trigger::TransitionTable,
+};
+
+#[derive(Default)]
+pub(super) struct TransitionScanState {
+    table: Option<Arc<TransitionTable>>,
+    position: RecordCursor,
+    row: Vec<Value>,
+}
+
+impl Operator for TransitionScanState {
+    type Node = TransitionScan;
+
+    fn rescan(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+        let table = execution.runtime.transition_table(&node.name).and_then(|rows| rows.downcast().ok());
+        self.table = Some(
+            table.ok_or_else(|| SqlError::internal(format!("the transition table \"{}\" is missing", node.name)))?,
+        );
+        self.position = RecordCursor::default();
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(table) = &self.table else { return Ok(false) };
+        let has_row = table.lock().read(&mut self.position, &mut self.row)?;
+        execution.assign(&node.columns, self.row.drain(..));
+        Ok(has_row)
+    }
+}

@@ -1,0 +1,30 @@
+//! VALUES, and the one row of a query without FROM.
+
+use catalog::error::SqlResult;
+use planner::plan::Values;
+
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+
+#[derive(Default)]
+pub(super) struct ValuesState {
+    position: usize,
+}
+
+impl Operator for ValuesState {
+    type Node = Values;
+
+    fn rescan(&mut self, _: NodeRef<Values>, _: &mut Execution, _: Demand) -> SqlResult<()> {
+        self.position = 0;
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Values>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(row) = node.rows.get(self.position) else { return Ok(false) };
+        self.position += 1;
+        for (column, scalar) in node.columns.iter().zip(row) {
+            let value = execution.eval(scalar)?;
+            execution.set(*column, value);
+        }
+        Ok(true)
+    }
+}

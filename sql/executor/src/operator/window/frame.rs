@@ -1,0 +1,92 @@
+//! The peers and the frame of the current row. Positions count from the partition's first row.
+
+use std::ops::Range;
+
+use catalog::error::SqlResult;
+use pg::{tree::FrameExclusion, window::FrameEdge};
+
+use super::partition::PartitionReader;
+
+/// The rows of a frame, in order. Only EXCLUDE needs more than the first range.
+pub(super) type FrameRows = [Range<usize>; 3];
+
+#[derive(Default)]
+pub(super) struct Frame {
+    /// The start and the end.
+    pub edges: [FrameEdge; 2],
+    pub current: usize,
+    /// The number of the current row's peer group, from 0.
+    pub group: i64,
+    pub first_peer: usize,
+    /// Where the last searches have ended: for the end of the peers, and for each edge.
+    peers_end: usize,
+    positions: [usize; 2],
+}
+
+impl Frame {
+    /// Moves to the next row, or to the first row of a partition.
+    pub fn move_to(&mut self, row: usize, rows: &mut PartitionReader) -> SqlResult<()> {
+        if row == 0 {
+            *self = Frame { edges: std::mem::take(&mut self.edges), ..Frame::default() };
+        }
+        self.current = row;
+        if rows.group_of(row)? != Some(self.group) {
+            (self.group, self.first_peer) = (self.group + 1, row);
+        }
+        Ok(())
+    }
+
+    pub fn peers(&mut self, rows: &mut PartitionReader) -> SqlResult<Range<usize>> {
+        self.peers_end = rows.find_group(self.group + 1, self.peers_end)?;
+        Ok(self.first_peer..self.peers_end)
+    }
+
+    pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
+        self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
+        let ([start, end], current) = (self.positions, self.current..self.current + 1);
+        let (excluded, kept) = match rows.node.frame.frame().exclusion() {
+            FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),
+            FrameExclusion::CurrentRow => (current, 0..0),
+            FrameExclusion::Group => (self.peers(rows)?, 0..0),
+            FrameExclusion::Ties => (self.peers(rows)?, current),
+        };
+        let inside = |position: usize| position.min(end).max(start);
+        Ok([start..excluded.start, kept, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
+    }
+
+    /// The row of the frame after `skipped` others; the last row for `None`.
+    ///
+    /// Under EXCLUDE TIES, PostgreSQL 15 counts the peers within the frame as the current row, even if that row is outside of the
+    /// frame. No row is found at that place then (`WinGetFuncArgInFrame`).
+    pub fn select(&mut self, skipped: Option<usize>, rows: &mut PartitionReader) -> SqlResult<Option<usize>> {
+        let mut parts = self.rows(rows)?;
+        if rows.node.frame.frame().exclusion() == FrameExclusion::Ties && parts[0].end < parts[2].start {
+            parts[1] = self.current..self.current + 1;
+        }
+        let mut all = parts.into_iter().flatten();
+        let row = if let Some(skipped) = skipped { all.nth(skipped) } else { all.next_back() };
+        Ok(row.filter(|row| (self.positions[0]..self.positions[1]).contains(row)))
+    }
+
+    /// The first row of the frame, or the first row after it.
+    fn locate(&self, is_end: bool, rows: &mut PartitionReader) -> SqlResult<usize> {
+        let mut position = self.positions[usize::from(is_end)];
+        match &self.edges[usize::from(is_end)] {
+            FrameEdge::Unbounded if is_end => rows.count(),
+            FrameEdge::Unbounded => Ok(0),
+            FrameEdge::Rows(offset) => {
+                rows.read_up_to((self.current + usize::from(is_end)).saturating_add_signed(*offset as isize))
+            }
+            FrameEdge::Groups(offset) => {
+                rows.find_group((self.group + i64::from(is_end)).saturating_add(*offset), position)
+            }
+            FrameEdge::Range(edge) => {
+                let (current, runtime) = (rows.sort_key(self.current)?.clone(), rows.execution.runtime);
+                while rows.has(position)? && edge.follows(rows.sort_key(position)?, &current, runtime)? {
+                    position += 1;
+                }
+                Ok(position)
+            }
+        }
+    }
+}

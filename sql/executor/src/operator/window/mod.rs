@@ -1,0 +1,175 @@
+//! Window functions (PostgreSQL manual, 3.5, 4.2.8 and 9.22).
+//!
+//! The input is read only as far as the current row's functions look ahead. An argument is evaluated for a row only when a function
+//! asks for it. Both edges of the frame only move forward, so aggregates add and remove rows instead of reading each frame anew.
+
+mod frame;
+mod partition;
+
+use std::ops::Range;
+
+use catalog::error::{SqlError, SqlResult, sqlstate};
+use pg::{
+    Value,
+    aggregate::{Accumulator, AggregateFunction, AggregateInput},
+    window::WindowFunction,
+};
+use planner::plan::{Scalar, Window};
+
+use crate::execution::{Demand, Execution, NodeRef, Operator};
+use frame::{Frame, FrameRows};
+use partition::{Partition, PartitionReader};
+
+#[derive(Default)]
+pub(super) struct WindowState {
+    partition: Partition,
+    frame: Frame,
+    /// The position of the next result in its partition.
+    position: usize,
+    calls: Vec<CallState>,
+}
+
+impl Operator for WindowState {
+    type Node = Window;
+
+    fn rescan(&mut self, node: NodeRef<Window>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        let mut needs_other_rows = false;
+        for (_, call) in &node.calls {
+            let function = call.function(&node.frame, execution.runtime)?;
+            needs_other_rows |=
+                !matches!(function, WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank);
+        }
+        self.frame.edges = node.frame.edges(execution).map_err(|error| execution.error(error))?;
+        self.partition.rescan(demand.loose(), needs_other_rows.then_some(&execution.state.spill));
+        self.position = 0;
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<Window>, execution: &mut Execution) -> SqlResult<bool> {
+        let mut rows = PartitionReader { partition: &mut self.partition, node, execution };
+        if !rows.has(self.position)? {
+            if !rows.next_partition()? {
+                return Ok(false);
+            }
+            self.position = 0;
+        }
+        if self.position == 0 {
+            self.calls.clear();
+            self.calls.resize_with(node.calls.len(), CallState::default);
+        }
+        self.frame.move_to(self.position, &mut rows)?;
+        for ((column, call), state) in node.calls.iter().zip(&mut self.calls) {
+            let value = state.value(call.function(&node.frame, rows.execution.runtime)?, &mut self.frame, &mut rows)?;
+            rows.execution.set(*column, value);
+        }
+        rows.load(self.position)?;
+        self.position += 1;
+        Ok(true)
+    }
+
+    fn prefetch(&mut self, node: NodeRef<Window>, execution: &mut Execution, demand: Demand) {
+        self.partition.input.prefetch(&node.input, execution, demand.loose());
+    }
+}
+
+/// What one call remembers within a partition.
+#[derive(Default)]
+struct CallState {
+    accumulator: Option<Accumulator>,
+    /// The rows that `accumulator` contains.
+    contents: Range<usize>,
+    /// The last frame, with the aggregate's result.
+    last: Option<(FrameRows, Value)>,
+    input: AggregateInput,
+    /// The argument of `ntile`, and the first row for which it was not NULL.
+    buckets: Option<(usize, usize)>,
+}
+
+impl CallState {
+    fn value(&mut self, function: &WindowFunction, frame: &mut Frame, rows: &mut PartitionReader) -> SqlResult<Value> {
+        let current = frame.current;
+        let mut count = |argument: &Option<Scalar>| match argument {
+            Some(argument) => rows.eval(argument, current).map(|value| value.as_i64()),
+            None => Ok(Some(1)),
+        };
+        Ok(match function {
+            WindowFunction::RowNumber => Value::Int8(current as i64 + 1),
+            WindowFunction::Rank => Value::Int8(frame.first_peer as i64 + 1),
+            WindowFunction::DenseRank => Value::Int8(frame.group + 1),
+            WindowFunction::PercentRank => Value::Float8(frame.first_peer as f64 / (rows.count()? - 1).max(1) as f64),
+            WindowFunction::CumeDist => Value::Float8(frame.peers(rows)?.end as f64 / rows.count()? as f64),
+            WindowFunction::Ntile(buckets) => self.ntile(buckets, current, rows)?,
+            WindowFunction::Shift { direction, value, offset, default } => {
+                let Some(offset) = count(offset)? else { return Ok(Value::Null) };
+                match (current.checked_add_signed((direction * offset) as isize), default) {
+                    (Some(other), _) if rows.has(other)? => rows.eval(value, other)?,
+                    (_, Some(default)) => rows.eval(default, current)?,
+                    (_, None) => Value::Null,
+                }
+            }
+            WindowFunction::NthValue(value, number) => {
+                let Some(number) = count(number)? else { return Ok(Value::Null) };
+                let skipped = positive(number, "nth_value", "22016")? - 1;
+                frame.select(Some(skipped), rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
+            }
+            WindowFunction::LastValue(value) => {
+                frame.select(None, rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
+            }
+            WindowFunction::Aggregate { function, is_moving } => {
+                self.aggregate(function, *is_moving, frame.rows(rows)?, rows)?
+            }
+        })
+    }
+
+    /// The first buckets have one row more than the others.
+    fn ntile(&mut self, argument: &Scalar, current: usize, rows: &mut PartitionReader) -> SqlResult<Value> {
+        if self.buckets.is_none()
+            && let Some(buckets) = rows.eval(argument, current)?.as_i64()
+        {
+            self.buckets = Some((positive(buckets, "ntile", "22014")?, current));
+        }
+        let Some((buckets, first)) = self.buckets else { return Ok(Value::Null) };
+        let (row, size, larger) = (current - first, rows.count()? / buckets, rows.count()? % buckets);
+        let bucket = if row < larger * (size + 1) { row / (size + 1) } else { (row - larger) / size };
+        Ok(Value::Int4(bucket as i32 + 1))
+    }
+
+    fn aggregate(
+        &mut self,
+        function: &AggregateFunction,
+        is_moving: bool,
+        frame: FrameRows,
+        rows: &mut PartitionReader,
+    ) -> SqlResult<Value> {
+        if let Some((_, value)) = self.last.as_ref().filter(|(last, _)| *last == frame) {
+            return Ok(value.clone());
+        }
+        let ([first, rest @ ..], runtime) = (frame.clone(), rows.execution.runtime);
+        let overlaps = first.start == self.contents.start || (is_moving && self.contents.contains(&first.start));
+        let mut accumulator = self.accumulator.take().filter(|_| overlaps && self.contents.end <= first.end);
+        for row in self.contents.start..first.start {
+            let Some(state) = &mut accumulator else { break };
+            if let Some(values) = rows.aggregate_input(function, row, &mut self.input)?
+                && !state.retreat(values, runtime)?
+            {
+                accumulator = None;
+            }
+        }
+        let missing = if accumulator.is_some() { self.contents.end..first.end } else { first.clone() };
+        let mut accumulator = accumulator.unwrap_or_else(|| function.start());
+        for row in missing.chain(rest.iter().cloned().flatten()) {
+            if let Some(values) = rows.aggregate_input(function, row, &mut self.input)? {
+                function.advance(&mut accumulator, values, runtime)?;
+            }
+        }
+        let value = accumulator.result(runtime)?;
+        (self.accumulator, self.contents) = (rest.iter().all(Range::is_empty).then_some(accumulator), first);
+        self.last = Some((frame, value.clone()));
+        Ok(value)
+    }
+}
+
+fn positive(argument: i64, function: &str, code: &str) -> SqlResult<usize> {
+    let refusal = || SqlError::new(sqlstate(code), format!("argument of {function} must be greater than zero"));
+    usize::try_from(argument).ok().filter(|number| *number > 0).ok_or_else(refusal)
+}

@@ -1,0 +1,191 @@
+//! The rows of the current partition, read from the input on demand and then reachable by position.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    Value,
+    aggregate::{AggregateFunction, AggregateInput},
+};
+use planner::plan::{Scalar, Window};
+use table::spill::{RecordStore, SpillSpace};
+
+use crate::{
+    execution::{Demand, Execution, Input, NodeRef},
+    operator::distinct::starts_group,
+};
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum InputPosition {
+    /// On the last row that the partition has so far.
+    #[default]
+    Inside,
+    /// On the first row of the next partition.
+    NextPartition,
+    End,
+}
+
+#[derive(Default)]
+pub(super) struct Partition {
+    pub input: Input,
+    input_position: InputPosition,
+    /// Each row behind the number of its peer group. `None` if only the newest row is ever asked for.
+    store: Option<RecordStore>,
+    length: usize,
+    /// The peer group of the newest row.
+    last_group: i64,
+    /// The stored row that is in the registers. The input's own row waits in `input_row` meanwhile.
+    loaded: Option<usize>,
+    input_row: Vec<Value>,
+    key: Vec<u8>,
+    partition_key: Option<Vec<u8>>,
+    order_key: Option<Vec<u8>>,
+}
+
+impl Partition {
+    /// Rows are stored only if there is a space for them.
+    pub fn rescan(&mut self, demand: Demand, space: Option<&SpillSpace>) {
+        *self =
+            Partition { input: std::mem::take(&mut self.input), store: space.map(RecordStore::new), ..Self::default() };
+        self.input.rescan(demand);
+    }
+
+    /// The peer group and the bytes of a row that has been read.
+    fn record(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
+        let record = self.store.as_mut().map_or(Ok(None), |store| store.get(row))?;
+        let (group, bytes) =
+            record.and_then(<[u8]>::split_first_chunk).ok_or_else(|| SqlError::internal("a window has lost a row"))?;
+        Ok((i64::from_le_bytes(*group), bytes))
+    }
+}
+
+/// A partition with what it needs to read on.
+pub(super) struct PartitionReader<'a, 'b> {
+    pub partition: &'a mut Partition,
+    pub node: NodeRef<'a, Window>,
+    pub execution: &'a mut Execution<'b>,
+}
+
+impl PartitionReader<'_, '_> {
+    /// Starts the next partition, once the current one has been read to its end.
+    pub fn next_partition(&mut self) -> SqlResult<bool> {
+        if let Some(store) = &mut self.partition.store {
+            self.execution.record(self.node.header, |measured| measured.has_spilled |= store.spilled_bytes() > 0);
+            store.clear();
+        }
+        if self.partition.input_position == InputPosition::End {
+            return Ok(false);
+        }
+        self.restore_input_row();
+        (self.partition.length, self.partition.input_position) = (0, InputPosition::Inside);
+        self.append().map(|()| true)
+    }
+
+    /// The number of rows, or `count` if there are more.
+    pub fn read_up_to(&mut self, count: usize) -> SqlResult<usize> {
+        while self.partition.length < count && self.partition.input_position == InputPosition::Inside {
+            self.restore_input_row();
+            let partition = &mut *self.partition;
+            if !partition.input.next(&self.node.input, self.execution)? {
+                partition.input_position = InputPosition::End;
+                break;
+            }
+            self.execution.encode_key(&self.node.partition, &mut partition.key)?;
+            match starts_group(&mut partition.partition_key, &partition.key) && partition.length > 0 {
+                true => partition.input_position = InputPosition::NextPartition,
+                false => self.append()?,
+            }
+        }
+        Ok(self.partition.length.min(count))
+    }
+
+    pub fn count(&mut self) -> SqlResult<usize> {
+        self.read_up_to(usize::MAX)
+    }
+
+    pub fn has(&mut self, row: usize) -> SqlResult<bool> {
+        Ok(self.read_up_to(row + 1)? > row)
+    }
+
+    /// The number of a row's peer group; `None` beyond the end.
+    pub fn group_of(&mut self, row: usize) -> SqlResult<Option<i64>> {
+        Ok(match self.has(row)? {
+            false => None,
+            true if row + 1 == self.partition.length => Some(self.partition.last_group),
+            true => Some(self.partition.record(row)?.0),
+        })
+    }
+
+    /// The first position from `row` on that does not belong to a peer group before `group`.
+    pub fn find_group(&mut self, group: i64, mut row: usize) -> SqlResult<usize> {
+        while self.group_of(row)?.is_some_and(|found| found < group) {
+            row += 1;
+        }
+        Ok(row)
+    }
+
+    /// Puts a row that has been read into the registers.
+    pub fn load(&mut self, row: usize) -> SqlResult<()> {
+        self.execution.tick()?;
+        if row + 1 == self.partition.length && self.partition.input_position == InputPosition::Inside {
+            self.restore_input_row();
+            return Ok(());
+        }
+        match self.partition.loaded.replace(row) {
+            Some(loaded) if loaded == row => return Ok(()),
+            Some(_) => {}
+            None => self.swap_input_row(),
+        }
+        self.execution.deserialize(&self.node.input.output, self.partition.record(row)?.1)
+    }
+
+    pub fn eval(&mut self, scalar: &Scalar, row: usize) -> SqlResult<Value> {
+        self.load(row)?;
+        self.execution.eval(scalar)
+    }
+
+    /// A row's value of the first item of ORDER BY.
+    pub fn sort_key(&mut self, row: usize) -> SqlResult<&Value> {
+        self.load(row)?;
+        let key = self.node.order.first().ok_or_else(|| SqlError::internal("a RANGE offset has no ORDER BY"))?;
+        Ok(self.execution.get(key.column))
+    }
+
+    /// What a row gives to an aggregate; `None` if FILTER rejects it.
+    pub fn aggregate_input<'a>(
+        &'a mut self,
+        function: &AggregateFunction,
+        row: usize,
+        input: &'a mut AggregateInput,
+    ) -> SqlResult<Option<&'a [Value]>> {
+        self.load(row)?;
+        function.evaluate(self.execution, input).map_err(|error| self.execution.error(error))?;
+        Ok(function.values(input, &self.execution.state.registers))
+    }
+
+    /// Adds the input's row.
+    fn append(&mut self) -> SqlResult<()> {
+        let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
+        self.execution.encode_key(&self.node.order, key)?;
+        let differs = starts_group(order_key, key);
+        *last_group = if *length == 0 { 0 } else { *last_group + i64::from(differs) };
+        *length += 1;
+        let Some(store) = store else { return Ok(()) };
+        store.push_with(|record| {
+            record.extend_from_slice(&last_group.to_le_bytes());
+            self.execution.serialize(&self.node.input.output, record);
+        })
+    }
+
+    fn restore_input_row(&mut self) {
+        if self.partition.loaded.take().is_some() {
+            self.swap_input_row();
+        }
+    }
+
+    fn swap_input_row(&mut self) {
+        let columns = &self.node.input.output;
+        self.partition.input_row.resize(columns.len(), Value::Null);
+        for (column, value) in columns.iter().zip(&mut self.partition.input_row) {
+            std::mem::swap(&mut self.execution.state.registers[column.index()], value);
+        }
+    }
+}

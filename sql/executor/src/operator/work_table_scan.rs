@@ -1,0 +1,30 @@
+//! The reference of a recursive query to itself.
+
+use catalog::error::{SqlError, SqlResult};
+use planner::plan::WorkTableScan;
+use table::spill::RecordCursor;
+
+use crate::execution::{Demand, Execution, NodeRef, Operator, deserialize_into};
+
+#[derive(Default)]
+pub(super) struct WorkTableScanState {
+    position: RecordCursor,
+}
+
+impl Operator for WorkTableScanState {
+    type Node = WorkTableScan;
+
+    fn rescan(&mut self, _: NodeRef<WorkTableScan>, _: &mut Execution, _: Demand) -> SqlResult<()> {
+        self.position = RecordCursor::default();
+        Ok(())
+    }
+
+    fn next(&mut self, node: NodeRef<WorkTableScan>, execution: &mut Execution) -> SqlResult<bool> {
+        let state = &mut *execution.state;
+        let found = state.work_tables.iter_mut().find(|(name, _)| *name == node.work_table);
+        let (_, rows) = found.ok_or_else(|| SqlError::internal("a work table is read outside of its recursion"))?;
+        let Some(record) = rows.read(&mut self.position)? else { return Ok(false) };
+        deserialize_into(&mut state.registers, &node.columns, record)?;
+        Ok(true)
+    }
+}

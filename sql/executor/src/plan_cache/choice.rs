@@ -1,0 +1,164 @@
+//! The choice between a statement's generic plan and a custom plan.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
+
+use catalog::{Table, error::SqlResult, table_locks::Mode};
+use pg::Value;
+use planner::{
+    cost::is_generic_as_good,
+    plan::{ColumnarMode, NodeKind, Plan},
+};
+
+use super::CachedQuery;
+
+/// The generic plan is adopted once it was as good as a custom plan so many times more often than not. With the first execution,
+/// which compares nothing, that makes PostgreSQL's five custom plans.
+const VOTES_FOR_GENERIC: u32 = 4;
+
+/// The values of the setting `plan_cache_mode`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PlanCacheMode {
+    /// By the estimated costs.
+    #[default]
+    Auto,
+    /// One plan for all parameters.
+    ForceGeneric,
+    /// A new plan for each execution with parameters.
+    ForceCustom,
+}
+
+/// What a plan depends on beside its statement and the statistics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PlanSettings {
+    /// `flaredb.columnar`.
+    pub columnar: ColumnarMode,
+    /// The caller will probably stop after so many rows. `None`: it reads all.
+    pub wanted_rows: Option<u64>,
+}
+
+/// The session, as the plan cache sees it.
+pub trait PlanMaker {
+    /// Calls the planner. Without `parameters` the plan is generic.
+    fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan>;
+    /// A number that changes when the table's statistics call for new plans.
+    fn statistics_version(&self, table: &Table) -> u64;
+}
+
+/// A plan with what each of its executions has to check.
+#[derive(Debug)]
+pub struct CachedPlan {
+    /// The plan.
+    pub plan: Arc<Plan>,
+    /// The locks that it needs beside [`CachedQuery::locks`]: of partitions, and of the tables of inlined functions.
+    pub locks: Vec<(u32, Mode)>,
+    /// The tables that it scans.
+    pub scanned: Vec<Table>,
+    /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
+    pub statistics: Vec<(Table, u64)>,
+    /// A function of a user has computed one of its constants. Such a function may be marked IMMUTABLE and still read its session.
+    pub is_private: bool,
+    /// It serves all values of the parameters.
+    pub is_generic: bool,
+    reads_by_unique_keys: bool,
+}
+
+impl CachedPlan {
+    /// A plan of `query` that depends on no statistics yet.
+    pub fn new(plan: Plan, query: &CachedQuery) -> Self {
+        let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
+        for node in plan.nodes() {
+            // The row counts of these depend on their arguments.
+            reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
+            if let NodeKind::Scan(scan) = &*node.kind {
+                scanned.insert(scan.table.id, Arc::clone(&scan.table));
+                reads_by_unique_keys &= scan.is_unique_lookup();
+            }
+        }
+        let mode =
+            |id: u32| query.tables.binary_search_by_key(&id, |(known, _)| *known).ok().map(|at| query.tables[at].1);
+        let mut locks = BTreeMap::new();
+        for id in scanned.keys() {
+            locks.insert(*id, Mode::AccessShare);
+            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, mode(table.id)?))));
+        }
+        CachedPlan {
+            plan: Arc::new(plan),
+            locks: locks.into_iter().filter(|lock| !query.locks.contains(lock)).collect(),
+            scanned: scanned.into_values().collect(),
+            statistics: Vec::new(),
+            is_private: false,
+            is_generic: false,
+            reads_by_unique_keys,
+        }
+    }
+}
+
+/// The plans that a statement has had under the present settings and statistics.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PlanHistory {
+    settings: PlanSettings,
+    generic: Option<Arc<CachedPlan>>,
+    /// Generic planning has failed, as it does for `CASE WHEN $1 THEN 1 / 0 END`, or its plan must not be shared.
+    lacks_generic: bool,
+    has_run: bool,
+    /// See [`VOTES_FOR_GENERIC`].
+    votes: u32,
+}
+
+impl CachedQuery {
+    /// The plan for one execution. Errors are the planner's.
+    pub fn plan(
+        &self,
+        parameters: &[Value],
+        settings: PlanSettings,
+        mode: PlanCacheMode,
+        maker: &mut dyn PlanMaker,
+    ) -> SqlResult<Arc<CachedPlan>> {
+        // No lock is held during planning, which may wait and may run this very statement.
+        let mut history = self.plans.lock().clone();
+        let mut statistics = history.generic.iter().flat_map(|plan| &plan.statistics);
+        if history.settings != settings
+            || statistics.any(|(table, version)| maker.statistics_version(table) != *version)
+        {
+            history = PlanHistory { settings, ..PlanHistory::default() };
+            *self.plans.lock() = history.clone();
+        }
+        let is_adopted = mode == PlanCacheMode::Auto && history.votes >= VOTES_FOR_GENERIC;
+        if is_adopted || parameters.is_empty() || mode == PlanCacheMode::ForceGeneric {
+            return history.generic.map_or_else(|| self.make_generic(settings, maker), Ok);
+        }
+        if mode == PlanCacheMode::Auto && history.has_run && !history.lacks_generic && history.generic.is_none() {
+            match self.make_generic(settings, maker) {
+                Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
+                Ok(_) => {}
+                // Class 22 is that of a constant that fails.
+                Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => self.plans.lock().lacks_generic = true,
+                Err(error) => return Err(error),
+            }
+        }
+        let custom = maker.make_plan(Some(parameters))?;
+        let mut history = self.plans.lock();
+        let is_as_good =
+            history.generic.as_ref().is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
+        history.votes = history.votes.saturating_add_signed(if is_as_good { 1 } else { -1 });
+        history.has_run = true;
+        // Calls that the parameters make constant run once in a custom plan, and for each row in a generic plan.
+        history.lacks_generic |= custom.is_private && !custom.reads_by_unique_keys;
+        Ok(Arc::new(custom))
+    }
+
+    fn make_generic(&self, settings: PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
+        let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
+        let mut history = self.plans.lock();
+        if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
+            history.lacks_generic = true;
+        } else if history.settings == settings {
+            history.generic = Some(Arc::clone(&plan));
+            history.votes = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC } else { 0 };
+        }
+        Ok(plan)
+    }
+}

@@ -1,0 +1,129 @@
+//! Analysed statements with their plans, for both protocols, function bodies, triggers and foreign-key actions.
+//!
+//! ```text
+//!   CachedQuery   one analysed statement; valid while the descriptors, privileges and roles that it depends on stay the same
+//!     └─ CachedPlan   its generic plan; valid while the statistics and the planner's settings stay the same
+//! ```
+//!
+//! A plan that reads by unique keys alone is generic from the second execution on. Other statements get five custom plans, and then
+//! the generic plan if that was as good as they were (PostgreSQL manual, PREPARE).
+
+mod choice;
+mod validity;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use catalog::{CatalogSnapshot, Table, error::SqlResult, table_locks::Mode};
+use parking_lot::Mutex;
+use pg::{ObjectKind, Statement, WriteKind, oids};
+
+pub use choice::{CachedPlan, PlanCacheMode, PlanMaker, PlanSettings};
+pub use validity::ValidCatalog;
+
+/// An analysed statement with its generic plan (PostgreSQL's `CachedPlanSource`).
+#[derive(Debug)]
+pub struct CachedQuery {
+    statement: Statement,
+    text: Arc<str>,
+    catalog: Arc<CatalogSnapshot>,
+    /// The ids of the tables and views that it names, with their lock modes (manual, 13.3.1).
+    pub locks: Vec<(u32, Mode)>,
+    /// The same with all partitions and inheritance children, in the order of the ids. A plan locks only those that it scans.
+    pub tables: Vec<(u32, Mode)>,
+    /// `pg_type.oid` of the result's columns.
+    pub column_types: Vec<u32>,
+    /// What its top level writes.
+    pub write_kind: Option<WriteKind>,
+    /// It changes rows, at its top level or in WITH.
+    pub writes: bool,
+    /// It has FOR UPDATE or a weaker clause.
+    pub locks_rows: bool,
+    /// It calls a volatile built-in function or a function of a user, which may wait for other sessions.
+    pub may_wait: bool,
+    /// A materialized view without rows that it reads.
+    unpopulated: Option<Table>,
+    valid_for: ValidCatalog,
+    plans: Mutex<choice::PlanHistory>,
+    is_shared: AtomicBool,
+}
+
+impl CachedQuery {
+    /// `statement` was analysed against `catalog`. `text` is shown to the sessions that wait for its locks.
+    /// 42809 for a change of a materialized view.
+    pub fn new(statement: Statement, text: Arc<str>, catalog: &Arc<CatalogSnapshot>) -> SqlResult<Arc<Self>> {
+        let query = statement.query();
+        let parts = query.ctes.iter().filter(|cte| cte.write.is_some()).map(|cte| &*cte.query).chain([query]);
+        let written = Vec::from_iter(parts.filter_map(|part| Some(part.write.as_ref()?.table)));
+        let locked = statement.locked_tables();
+        let (mut locks, mut tables, mut unpopulated) = (Vec::new(), BTreeMap::new(), None);
+        for oid in statement.named_objects() {
+            if let Some(id) = oids::object_of(oid) {
+                if catalog.object(id).is_some_and(|object| object.kind == ObjectKind::View) {
+                    locks.push((id, Mode::AccessShare));
+                    tables.insert(id, Mode::AccessShare);
+                }
+                continue;
+            }
+            let Some(table) = oids::id_of(oid).and_then(|id| catalog.by_id(id)) else { continue };
+            let mode = match (written.contains(&oid), locked.contains(&oid)) {
+                (true, _) => table.check_changeable().map(|()| Mode::RowExclusive)?,
+                (false, true) => Mode::RowShare,
+                (false, false) => Mode::AccessShare,
+            };
+            if mode != Mode::RowExclusive && table.check_populated().is_err() {
+                unpopulated = Some(Arc::clone(table));
+            }
+            locks.push((table.id, mode));
+            for member in catalog.visible_descendants(table.id) {
+                tables.entry(member.id).and_modify(|known| *known = mode.max(*known)).or_insert(mode);
+            }
+        }
+        Ok(Arc::new(CachedQuery {
+            text,
+            catalog: Arc::clone(catalog),
+            locks,
+            tables: tables.into_iter().collect(),
+            column_types: statement.columns().iter().map(|column| column.oid).collect(),
+            write_kind: query.write.as_ref().map(|write| write.kind),
+            writes: !written.is_empty(),
+            locks_rows: !locked.is_empty(),
+            may_wait: statement.is_volatile() || statement.calls_users(),
+            unpopulated,
+            valid_for: ValidCatalog::default(),
+            plans: Mutex::default(),
+            is_shared: AtomicBool::new(false),
+            statement,
+        }))
+    }
+
+    /// The analysed statement.
+    pub fn statement(&self) -> &Statement {
+        &self.statement
+    }
+
+    /// Its text.
+    pub fn text(&self) -> &Arc<str> {
+        &self.text
+    }
+
+    /// The catalog of its analysis, which its plans are made against.
+    pub fn catalog(&self) -> &Arc<CatalogSnapshot> {
+        &self.catalog
+    }
+
+    /// 55000 when it reads a materialized view without rows.
+    pub fn check_populated(&self) -> SqlResult<()> {
+        self.unpopulated.iter().try_for_each(|table| table.check_populated())
+    }
+
+    /// Other sessions will run it too, so it keeps no plan that [`CachedPlan::is_private`].
+    pub fn share(&self) {
+        self.is_shared.store(true, Ordering::Relaxed);
+    }
+}

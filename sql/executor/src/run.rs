@@ -1,0 +1,74 @@
+//! One execution of a plan, from its start to its end.
+
+use std::sync::Arc;
+
+use catalog::error::SqlResult;
+use pg::{Runtime, Value};
+use planner::plan::{NodeKind, Plan};
+use table::{reader::Reader, spill::SpillSpace};
+
+use crate::{
+    backend::Backend,
+    execution::{Demand, Execution, ExecutionState, Input},
+    operator,
+};
+
+/// A plan with the states of its operators. A suspended portal is an executor that nobody calls.
+pub struct Executor {
+    plan: Arc<Plan>,
+    root: Input,
+    /// The demand for the root, until the root has started.
+    pending_start: Option<Demand>,
+    /// The state that the operators share.
+    pub state: ExecutionState,
+}
+
+impl Executor {
+    /// Reads nothing yet. `reader` is the statement's view; `demand` says how many rows the caller will ask for.
+    pub fn new(plan: Arc<Plan>, parameters: Vec<Value>, reader: Reader, spill: SpillSpace, demand: Demand) -> Self {
+        let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
+        Executor { plan, root: Input::default(), pending_start: Some(demand), state }
+    }
+
+    /// The plan that runs.
+    pub fn plan(&self) -> &Arc<Plan> {
+        &self.plan
+    }
+
+    /// Computes the next row, which [`Executor::row`] then has. `false` at the end. After an error, drop the executor.
+    pub fn next_row(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
+        // Other statements may run between two rows of a cursor.
+        self.state.memo.forget_settings();
+        let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        if let Some(demand) = self.pending_start.take() {
+            self.root.rescan(demand);
+        }
+        self.root.next(&self.plan.root, &mut execution)
+    }
+
+    /// Adds the operators of the columnar leaves that have not run to the instrumentation, for EXPLAIN. Reads no row.
+    pub fn describe_columnar_leaves(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
+        let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        for node in self.plan.nodes() {
+            if let NodeKind::Columnar(scan) = &*node.kind
+                && execution.state.instrumentation.get(node.id).is_some_and(|measured| measured.loops == 0)
+            {
+                let operators = operator::columnar::open(scan, &mut execution)?.map(|run| run.explain());
+                execution.record(node, |measured| measured.columnar = operators);
+            }
+        }
+        Ok(())
+    }
+
+    /// The columns of the current row.
+    pub fn row(&self) -> impl ExactSizeIterator<Item = &Value> {
+        self.plan.output.iter().map(|column| &self.state.registers[column.index()])
+    }
+
+    /// Ends the statement: runs the writing parts of WITH to their ends, then checks and AFTER triggers (PostgreSQL's `ExecutorFinish`).
+    pub fn finish(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
+        let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        execution.finish_writing_ctes()?;
+        execution.fire_events()
+    }
+}

@@ -1,0 +1,228 @@
+//! A stable external merge sort of byte records by byte keys (Knuth, TAOCP volume 3, 5.4).
+//!
+//! Records collect in one buffer. When the pool refuses more memory, the buffer is sorted and written as a run. Runs are merged
+//! as they are read. With a bound, records that cannot be among the first are dropped early.
+
+use std::{cmp::Reverse, collections::BinaryHeap};
+
+use catalog::error::{SqlError, SqlResult};
+use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
+
+/// Runs that one merge reads. Each has an open file and a buffer.
+const MERGE_ORDER: usize = 32;
+/// A bounded sort collects at least so many records beyond its bound before it drops some.
+const BOUND_SLACK: usize = 64;
+
+/// A record in the buffer.
+#[derive(Clone, Copy)]
+struct Entry {
+    /// The first bytes of the key, which decide most comparisons.
+    prefix: u128,
+    start: usize,
+    end: usize,
+}
+
+/// Takes records through [`Sorter::push`], then gives them in order through [`Sorter::next`].
+pub(crate) struct Sorter {
+    space: SpillSpace,
+    reservation: Reservation,
+    /// Records in the form of [`pack`].
+    buffer: Vec<u8>,
+    entries: Vec<Entry>,
+    bound: Option<usize>,
+    /// No record with this key or a greater one is among the first `bound`.
+    cutoff: Option<Vec<u8>>,
+    /// Oldest first, each with the number of merges that it has been through.
+    runs: Vec<(u32, RecordStore)>,
+    /// The next of `entries`, once reading has begun.
+    position: Option<usize>,
+    merge: Option<Merge>,
+}
+
+impl Sorter {
+    /// With a `bound`, only so many records are right.
+    pub fn new(space: &SpillSpace, bound: Option<usize>) -> Self {
+        Sorter {
+            space: space.clone(),
+            reservation: space.reservation(),
+            buffer: Vec::new(),
+            entries: Vec::new(),
+            bound,
+            cutoff: None,
+            runs: Vec::new(),
+            position: None,
+            merge: None,
+        }
+    }
+
+    /// Adds a record, whose bytes `payload` appends if the record is needed. 53100 on a full disk.
+    pub fn push(&mut self, key: &[u8], payload: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
+        if self.cutoff.as_deref().is_some_and(|cutoff| key >= cutoff) {
+            return Ok(());
+        }
+        let (start, mut prefix) = (self.buffer.len(), [0; 16]);
+        let length = key.len().min(prefix.len());
+        prefix[..length].copy_from_slice(&key[..length]);
+        pack(key, &mut self.buffer);
+        payload(&mut self.buffer);
+        self.entries.push(Entry { prefix: u128::from_be_bytes(prefix), start, end: self.buffer.len() });
+        if let Some(bound) = self.bound.filter(|bound| self.entries.len() / 2 >= BOUND_SLACK.max(*bound)) {
+            self.keep_first(bound);
+        }
+        if !self.reservation.try_resize(self.buffer.capacity() + self.entries.capacity() * size_of::<Entry>()) {
+            self.write_run()?;
+        }
+        Ok(())
+    }
+
+    /// Some records are on disk.
+    pub fn has_spilled(&self) -> bool {
+        !self.runs.is_empty() || self.merge.is_some()
+    }
+
+    /// The key and the payload of the next record. The first call ends the input.
+    pub fn next(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
+        if self.position.is_none() && self.runs.is_empty() {
+            self.sort();
+        } else if self.position.is_none() {
+            self.write_run()?;
+            self.merge = Some(Merge::new(self.runs.drain(..))?);
+        }
+        let position = self.position.get_or_insert(0);
+        if let Some(merge) = &mut self.merge {
+            return merge.next();
+        }
+        *position += 1;
+        self.entries.get(*position - 1).map(|entry| unpack(&self.buffer[entry.start..entry.end])).transpose()
+    }
+
+    fn sort(&mut self) {
+        let key = |entry: &Entry| unpack(&self.buffer[entry.start..entry.end]).unwrap_or_default().0;
+        self.entries.sort_unstable_by(|left, right| {
+            left.prefix.cmp(&right.prefix).then_with(|| key(left).cmp(key(right)).then(left.start.cmp(&right.start)))
+        });
+    }
+
+    fn keep_first(&mut self, count: usize) {
+        self.sort();
+        self.entries.truncate(count);
+        let old = std::mem::take(&mut self.buffer);
+        for entry in &mut self.entries {
+            let start = self.buffer.len();
+            self.buffer.extend_from_slice(&old[entry.start..entry.end]);
+            (entry.start, entry.end) = (start, self.buffer.len());
+        }
+        self.cutoff = self.entries.last().and_then(|last| Some(unpack(&self.buffer[last.start..]).ok()?.0.to_vec()));
+    }
+
+    fn write_run(&mut self) -> SqlResult<()> {
+        self.sort();
+        let (mut run, buffer) = (RecordStore::on_disk(&self.space), std::mem::take(&mut self.buffer));
+        std::mem::take(&mut self.entries).iter().try_for_each(|entry| run.push(&buffer[entry.start..entry.end]))?;
+        drop(buffer);
+        self.reservation.try_resize(0);
+        self.runs.push((0, run));
+        // Only runs of one level are merged, so a record is rewritten a logarithmic number of times.
+        while let Some(first) = self.runs.len().checked_sub(MERGE_ORDER)
+            && self.runs[first].0 == self.runs[self.runs.len() - 1].0
+        {
+            let (level, mut run, mut record) = (self.runs[first].0 + 1, RecordStore::on_disk(&self.space), Vec::new());
+            let mut merge = Merge::new(self.runs.drain(first..))?;
+            while let Some((key, payload)) = merge.next()? {
+                record.clear();
+                pack(key, &mut record);
+                record.extend_from_slice(payload);
+                run.push(&record)?;
+            }
+            self.runs.push((level, run));
+        }
+        Ok(())
+    }
+}
+
+/// Appends the head of a record: the key behind its length. The payload follows.
+pub(crate) fn pack(key: &[u8], record: &mut Vec<u8>) {
+    record.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    record.extend_from_slice(key);
+}
+
+/// The key and the payload of a record.
+pub(crate) fn unpack(record: &[u8]) -> SqlResult<(&[u8], &[u8])> {
+    record
+        .split_first_chunk()
+        .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize))
+        .ok_or_else(|| SqlError::internal("a record of a temporary file is damaged"))
+}
+
+/// The first unread record of a run. Equal keys come in the order of their runs.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct RunHead {
+    key: Vec<u8>,
+    run: usize,
+    payload: Vec<u8>,
+}
+
+struct Merge {
+    runs: Vec<(RecordStore, RecordCursor)>,
+    heads: BinaryHeap<Reverse<RunHead>>,
+    current: Option<RunHead>,
+}
+
+impl Merge {
+    fn new(runs: impl Iterator<Item = (u32, RecordStore)>) -> SqlResult<Self> {
+        let runs = runs.map(|(_, run)| (run, RecordCursor::default())).collect();
+        let mut merge = Merge { runs, heads: BinaryHeap::new(), current: None };
+        (0..merge.runs.len()).try_for_each(|run| merge.refill(RunHead { run, ..RunHead::default() }))?;
+        Ok(merge)
+    }
+
+    fn refill(&mut self, mut head: RunHead) -> SqlResult<()> {
+        let (run, position) = &mut self.runs[head.run];
+        if let Some(record) = run.read(position)? {
+            let (key, payload) = unpack(record)?;
+            key.clone_into(&mut head.key);
+            payload.clone_into(&mut head.payload);
+            self.heads.push(Reverse(head));
+        }
+        Ok(())
+    }
+
+    fn next(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
+        if let Some(head) = self.current.take() {
+            self.refill(head)?;
+        }
+        self.current = self.heads.pop().map(|head| head.0);
+        Ok(self.current.as_ref().map(|head| (&head.key[..], &head.payload[..])))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, option, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        #[test]
+        fn equals_a_stable_sort_with_any_memory(
+            endings in vec(vec(0..3u8, 0..4), 0..1200),
+            common in 0..20usize,
+            bound in option::of(1..200usize),
+            memory in prop_oneof![Just(0usize), Just(4096), Just(1 << 20)],
+        ) {
+            let record = |(at, ending): (usize, Vec<u8>)| ([vec![7; common], ending].concat(), at.to_be_bytes());
+            let mut records: Vec<_> = endings.into_iter().enumerate().map(record).collect();
+            let mut sorter = Sorter::new(&SpillSpace::in_memory(memory), bound);
+            for (key, payload) in &records {
+                sorter.push(key, |bytes| bytes.extend(payload)).unwrap();
+            }
+            records.sort();
+            for (key, payload) in records.iter().take(bound.unwrap_or(usize::MAX)) {
+                prop_assert_eq!(sorter.next().unwrap(), Some((&key[..], &payload[..])));
+            }
+            prop_assert!(bound.is_some() || sorter.next().unwrap().is_none());
+        }
+    }
+}

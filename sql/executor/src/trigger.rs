@@ -1,0 +1,165 @@
+//! When triggers fire (PostgreSQL manual, 39.1). The crate `pg` runs their functions.
+//!
+//! ```text
+//!   BEFORE STATEMENT ─► BEFORE ROW, write the row ─► … ─► AFTER ROW and constraints ─► AFTER STATEMENT      COMMIT
+//!                       or INSTEAD OF, for a view         └─ a deferred constraint or constraint trigger ─────┘
+//! ```
+//!
+//! The parts of a WITH statement and the actions of its foreign keys share one queue. For each relation and operation they fire the
+//! statement triggers once and fill the same transition tables, until a trigger has read those.
+
+use std::{any::Any, collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    foreign_key::Deferral,
+};
+use parking_lot::Mutex;
+use pg::{Operation, Runtime, Timing, Trigger, Value};
+use planner::plan::StatementTriggers;
+use table::{
+    constraint::{Event, EventKind, EventQueue, TriggerEvent},
+    spill::{RowStore, SpillSpace},
+};
+
+/// The rows of OLD TABLE or NEW TABLE.
+pub(crate) type TransitionTable = Mutex<RowStore>;
+
+/// OLD and NEW.
+pub(crate) type TriggerRows = [Option<Vec<Value>>; 2];
+
+/// The AFTER triggers and constraint events of one statement. Events and transition tables spill.
+pub struct TriggerQueue {
+    pub(crate) events: EventQueue,
+    /// By [`TriggerEvent::slot`].
+    slots: Vec<Slot>,
+    /// Positions in `slots`, by the trigger's id, relation, operation and round.
+    slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
+    rounds: Vec<Round>,
+    /// Positions in `rounds` of those that still take rows, by relation and operation.
+    open_rounds: BTreeMap<(u32, i16), usize>,
+}
+
+/// A trigger that has events in the queue.
+struct Slot {
+    trigger: Trigger,
+    round: Option<usize>,
+    /// Its events that are still queued. Of a statement trigger only the last one fires.
+    queued: u64,
+}
+
+/// The writes for which the statement triggers of one relation and operation fire once.
+struct Round {
+    /// OLD TABLE and NEW TABLE, where some trigger has them.
+    tables: [Option<Arc<TransitionTable>>; 2],
+}
+
+impl TriggerQueue {
+    pub(crate) fn new(spill: &SpillSpace) -> Self {
+        let (slots, slot_numbers, rounds, open_rounds) = Default::default();
+        TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
+    }
+
+    /// A write begins. `true` if it is the first of its round, and fires the BEFORE STATEMENT triggers.
+    pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
+        let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
+            == self.rounds.len();
+        if is_first {
+            let tables = triggers
+                .transition_tables
+                .map(|is_wanted| is_wanted.then(|| Arc::new(Mutex::new(RowStore::new(spill)))));
+            self.rounds.push(Round { tables });
+        }
+        is_first
+    }
+
+    /// Adds a row to OLD TABLE (side 0) or NEW TABLE (side 1).
+    pub(crate) fn capture(&self, relation: u32, operation: Operation, side: usize, row: &[Value]) -> SqlResult<()> {
+        let round = self.open_rounds.get(&(relation, operation as i16));
+        round.and_then(|round| self.rounds[*round].tables[side].as_ref()).map_or(Ok(()), |table| table.lock().push(row))
+    }
+
+    /// Queues a call of an AFTER trigger whose condition holds for `rows`. They are only borrowed.
+    pub(crate) fn push(&mut self, trigger: &Trigger, operation: Operation, rows: &mut TriggerRows) -> SqlResult<()> {
+        let relation = trigger.relation();
+        let round = self.open_rounds.get(&(relation, operation as i16)).copied();
+        let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
+            self.slots.push(Slot { trigger: trigger.clone(), round, queued: 0 });
+            self.slots.len() as u32 - 1
+        });
+        self.slots[slot as usize].queued += 1;
+        let deferral = match trigger.deferrable() {
+            None => Deferral::Never,
+            Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
+            Some(_) => Deferral::Immediate,
+        };
+        let [old, new] = std::mem::take(rows);
+        let kind = EventKind::Trigger(TriggerEvent { operation, slot, old, new });
+        let event =
+            Event { table: pg::oids::id_of(relation).unwrap_or_default(), constraint: trigger.id(), deferral, kind };
+        self.events.push(&event)?;
+        if let EventKind::Trigger(TriggerEvent { old, new, .. }) = event.kind {
+            *rows = [old, new];
+        }
+        Ok(())
+    }
+
+    /// Calls the trigger of an event that the queue has given back.
+    pub(crate) fn fire(&mut self, event: Event, runtime: &Runtime<'_>) -> SqlResult<()> {
+        let EventKind::Trigger(TriggerEvent { slot, old, new, .. }) = event.kind else {
+            return Err(SqlError::internal("a constraint's event was fired as a trigger"));
+        };
+        let Slot { trigger, round, queued } = &mut self.slots[slot as usize];
+        *queued -= 1;
+        if trigger.timing() == Timing::AfterStatement && *queued > 0 {
+            return Ok(());
+        }
+        let mut tables = [None, None];
+        if let Some(round) = round.filter(|_| trigger.transition_tables().contains(&true)) {
+            self.open_rounds.retain(|_, open| *open != round);
+            tables =
+                self.rounds[round].tables.clone().map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
+        }
+        trigger.call(old, new, &tables, runtime)?;
+        Ok(())
+    }
+}
+
+/// Whether a trigger is enabled and its WHEN condition holds.
+pub(crate) fn applies(
+    trigger: &Trigger,
+    [old, new]: &TriggerRows,
+    is_replica: bool,
+    runtime: &Runtime<'_>,
+) -> SqlResult<bool> {
+    Ok(trigger.is_enabled(is_replica) && trigger.condition_holds(old.as_deref(), new.as_deref(), runtime)?)
+}
+
+/// Fires statement triggers that have no transition tables.
+pub fn fire_for_statement(triggers: &[Trigger], is_replica: bool, runtime: &Runtime<'_>) -> SqlResult<()> {
+    for trigger in triggers {
+        if applies(trigger, &[None, None], is_replica, runtime)? {
+            trigger.call(None, None, &[None, None], runtime)?;
+        }
+    }
+    Ok(())
+}
+
+/// Fires BEFORE ROW or INSTEAD OF triggers. Returns NEW as they leave it, or OLD for a delete; `None` if one has skipped the row.
+pub(crate) fn fire_for_row(
+    triggers: &[Trigger],
+    mut rows: TriggerRows,
+    is_replica: bool,
+    runtime: &Runtime<'_>,
+) -> SqlResult<Option<Vec<Value>>> {
+    let has_new = rows[1].is_some();
+    for (at, trigger) in triggers.iter().enumerate() {
+        if applies(trigger, &rows, is_replica, runtime)? {
+            let old = if has_new && at + 1 == triggers.len() { rows[0].take() } else { rows[0].clone() };
+            let Some(returned) = trigger.call(old, rows[1].take(), &[None, None], runtime)? else { return Ok(None) };
+            rows[1] = has_new.then_some(returned);
+        }
+    }
+    let [old, new] = rows;
+    Ok(new.or(old))
+}

@@ -1,0 +1,128 @@
+//! Aggregates whose result contains their inputs: strings, arrays, JSON and multiranges (manual, table 9.58).
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Array, Range, Value, oid};
+
+use crate::{
+    Runtime,
+    eval::{self, function::LARGE_VALUE_BYTES},
+};
+
+#[derive(Clone)]
+pub(super) struct Collection {
+    items: Items,
+    /// `pg_type.oid` of the result.
+    result: u32,
+    is_empty: bool,
+    /// About how much memory the inputs take.
+    bytes: usize,
+}
+
+#[derive(Clone)]
+enum Items {
+    Text(String),
+    Bytes(Vec<u8>),
+    Elements(Vec<Option<Value>>),
+    Arrays(Array<Value>),
+    Ranges(Vec<Range>),
+    /// `json_agg` starts a new line for each array or row.
+    JsonArray {
+        text: String,
+        element: u32,
+        breaks_lines: bool,
+    },
+    JsonObject {
+        text: String,
+        types: [u32; 2],
+    },
+}
+
+impl Collection {
+    /// By the name of the final function, and the types of the arguments and of the result.
+    pub fn new(function: &str, types: &[u32], result: u32) -> Option<Self> {
+        let text = String::new();
+        let items = match (function.strip_suffix("_finalfn")?, types) {
+            ("string_agg", _) => Items::Text(text),
+            ("bytea_string_agg", _) => Items::Bytes(Vec::new()),
+            ("array_agg", _) => Items::Elements(Vec::new()),
+            ("array_agg_array", _) => Items::Arrays(Array::empty()),
+            ("range_agg", _) => Items::Ranges(Vec::new()),
+            ("json_agg" | "jsonb_agg", &[element]) => {
+                Items::JsonArray { text, element, breaks_lines: rupg_func::json_structured(element) }
+            }
+            ("json_object_agg" | "jsonb_object_agg", &[key, value]) => Items::JsonObject { text, types: [key, value] },
+            _ => return None,
+        };
+        Some(Collection { items, result, is_empty: true, bytes: 0 })
+    }
+
+    pub fn add(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        runtime.activate();
+        let is_first = self.is_empty;
+        match (&mut self.items, arguments) {
+            (Items::Text(_) | Items::Bytes(_) | Items::Ranges(_), [Value::Null, ..]) => return Ok(()),
+            (Items::Text(text), [Value::Text(value), delimiter]) => {
+                text.extend(delimiter.as_str().filter(|_| !is_first));
+                text.push_str(value);
+            }
+            (Items::Bytes(bytes), [Value::Bytea(value), delimiter]) => {
+                if let (Value::Bytea(delimiter), false) = (delimiter, is_first) {
+                    bytes.extend_from_slice(delimiter);
+                }
+                bytes.extend_from_slice(value);
+            }
+            (Items::Elements(elements), [value]) => elements.push((!value.is_null()).then(|| value.clone())),
+            (Items::Arrays(stack), [array]) => eval::append_subarray(stack, array.clone())?,
+            (Items::Ranges(ranges), [Value::Range(range)]) => ranges.push(Range::clone(range)),
+            (Items::Ranges(ranges), [Value::Multirange(more)]) => ranges.extend_from_slice(more),
+            (Items::JsonArray { text, element, breaks_lines }, [value]) => {
+                let separator = if *breaks_lines && !value.is_null() { ", \n " } else { ", " };
+                text.push_str(if is_first { "[" } else { separator });
+                rupg_func::json_value(*element, value, false, runtime, text)?;
+            }
+            (Items::JsonObject { .. }, [Value::Null, _]) => {
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field name must not be null"));
+            }
+            (Items::JsonObject { text, types }, [key, value]) => {
+                text.push_str(if is_first { "{ " } else { ", " });
+                rupg_func::json_value(types[0], key, true, runtime, text)?;
+                text.push_str(" : ");
+                rupg_func::json_value(types[1], value, false, runtime, text)?;
+            }
+            _ => return Err(super::wrong_input()),
+        }
+        self.is_empty = false;
+        self.reserve(arguments, runtime)
+    }
+
+    /// One result cannot spill: 53200 if it has no room to double, and 54000 beyond PostgreSQL's `MaxAllocSize`.
+    fn reserve(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        const MAX_BYTES: usize = 1 << 30;
+        let before = self.bytes;
+        self.bytes = match &self.items {
+            Items::Text(text) | Items::JsonArray { text, .. } | Items::JsonObject { text, .. } => text.len(),
+            Items::Bytes(bytes) => bytes.len(),
+            _ => before + size_of_val(arguments) + arguments.iter().map(eval::value_bytes).sum::<usize>(),
+        };
+        match self.bytes {
+            MAX_BYTES.. => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the result of an aggregate exceeds 1 GB")),
+            bytes if bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES => runtime.host().reserve(2 * bytes),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn finish(self) -> Result<Value> {
+        let json = |text: String| if self.result == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
+        Ok(match self.items {
+            _ if self.is_empty => Value::Null,
+            Items::Text(text) => Value::Text(text),
+            Items::Bytes(bytes) => Value::Bytea(bytes),
+            Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),
+            Items::Arrays(stack) => Value::Array(Box::new(stack)),
+            Items::Ranges(ranges) if ranges.is_empty() => Value::Multirange(ranges),
+            Items::Ranges(ranges) => rupg_func::range_agg(self.result, ranges)?,
+            Items::JsonArray { text, .. } => Value::Text(json(text + "]")?),
+            Items::JsonObject { text, .. } => Value::Text(json(text + " }")?),
+        })
+    }
+}

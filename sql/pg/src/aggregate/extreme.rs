@@ -1,0 +1,62 @@
+//! `min` and `max` over a moving frame, in amortised constant time: a monotonic queue of the inputs that may still win.
+
+use std::{cmp::Ordering, collections::VecDeque};
+
+use rupg_types::Value;
+
+use crate::eval::{fast_path, value_bytes};
+
+/// The queue's memory. When a longer queue has run out, the frame is read again.
+const MAX_BYTES: usize = 4 << 20;
+
+#[derive(Clone)]
+pub(super) struct MovingExtreme {
+    /// An earlier input stays a candidate while it has this order to all later ones.
+    keeps: Ordering,
+    /// With the number of each input. The first is the result.
+    candidates: VecDeque<(u64, Value)>,
+    bytes: usize,
+    /// Candidates after the last one were dropped.
+    is_truncated: bool,
+    added: u64,
+    removed: u64,
+}
+
+fn bytes_of(value: &Value) -> usize {
+    size_of::<(u64, Value)>() + value_bytes(value)
+}
+
+impl MovingExtreme {
+    pub fn new(keeps: Ordering) -> Self {
+        MovingExtreme { keeps, candidates: VecDeque::new(), bytes: 0, is_truncated: false, added: 0, removed: 0 }
+    }
+
+    pub fn add(&mut self, value: &Value) {
+        self.added += 1;
+        self.is_truncated |= self.bytes > MAX_BYTES;
+        while let Some((_, beaten)) =
+            self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.keeps))
+        {
+            // The new value also beats all dropped candidates.
+            (self.bytes, self.is_truncated) = (self.bytes - bytes_of(&beaten), false);
+        }
+        if !self.is_truncated {
+            let value = value.clone();
+            self.bytes += bytes_of(&value);
+            self.candidates.push_back((self.added, value));
+        }
+    }
+
+    /// `false` if the result is no longer known.
+    pub fn remove_oldest(&mut self) -> bool {
+        self.removed += 1;
+        if let Some((_, oldest)) = self.candidates.pop_front_if(|(number, _)| *number == self.removed) {
+            self.bytes -= bytes_of(&oldest);
+        }
+        !self.is_truncated || !self.candidates.is_empty()
+    }
+
+    pub fn result(&self) -> Value {
+        self.candidates.front().map_or(Value::Null, |(_, value)| value.clone())
+    }
+}

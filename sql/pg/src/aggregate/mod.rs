@@ -1,0 +1,179 @@
+//! Aggregate functions (PostgreSQL manual, 4.2.7, 9.21 and 38.12).
+//!
+//! The executor forms the groups and sorts the inputs of calls with DISTINCT, ORDER BY or WITHIN GROUP. This module folds the
+//! inputs of one group into an [`Accumulator`].
+
+mod collection;
+mod extreme;
+mod ordered_set;
+mod state;
+mod sum;
+mod transition;
+
+use rupg_analyze::{Aggref, Expr, ExprKind};
+use rupg_common::{Error, Result};
+use rupg_types::Value;
+
+use crate::{
+    Runtime, eval,
+    eval::{ColumnId, Environment, LazyProgram, Scalar, SortOrder},
+    parse::parsed::not_yet,
+};
+pub use state::Accumulator;
+use state::State;
+
+/// A call of an aggregate function in a plan.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AggregateCall(LazyProgram<AggregateFunction>);
+
+impl AggregateCall {
+    /// `expr` is an `Agg` over registers.
+    pub fn new(expr: Expr) -> Self {
+        AggregateCall(LazyProgram::new(expr))
+    }
+
+    /// The call.
+    pub fn expr(&self) -> &Expr {
+        self.0.expr()
+    }
+
+    /// The compiled call. 0A000 for an aggregate without an implementation.
+    #[inline]
+    pub fn function(&self, runtime: &Runtime<'_>) -> Result<&AggregateFunction> {
+        self.0.get(|expr| match &expr.kind {
+            ExprKind::Agg(call) => AggregateFunction::new(call, expr.ty, false, runtime),
+            _ => Err(Error::internal("an expression is not a call of an aggregate")),
+        })
+    }
+}
+
+/// A compiled call of an aggregate function.
+pub struct AggregateFunction {
+    /// The inputs must arrive in this order. Each key is a position within an input.
+    pub sort_keys: Vec<(usize, SortOrder)>,
+    /// Of inputs with equal sort keys only the first counts.
+    pub is_distinct: bool,
+    /// The arguments, then the other expressions of ORDER BY.
+    inputs: Vec<Scalar>,
+    /// The register that is the whole input.
+    column: Option<ColumnId>,
+    argument_count: usize,
+    filter: Option<Scalar>,
+    direct_arguments: Vec<Scalar>,
+    initial: State,
+}
+
+/// What one row gives to one call.
+#[derive(Default)]
+pub struct AggregateInput {
+    passes: bool,
+    /// Empty if the input is still in its register.
+    values: Vec<Value>,
+}
+
+impl AggregateInput {
+    /// Replaces the input by one that [`AggregateFunction::serialize`] has written.
+    pub fn deserialize(&mut self, function: &AggregateFunction, bytes: &mut &[u8]) -> Result<()> {
+        self.values.clear();
+        self.passes = bytes.split_off_first() == Some(&1);
+        while self.passes && self.values.len() < function.inputs.len() {
+            self.values.push(eval::deserialize(bytes)?);
+        }
+        Ok(())
+    }
+}
+
+impl AggregateFunction {
+    /// `is_moving`: inputs will also be removed.
+    pub(crate) fn new(call: &Aggref, result: u32, is_moving: bool, runtime: &Runtime<'_>) -> Result<Self> {
+        runtime.activate();
+        let items = if call.distinct.is_empty() { &call.order } else { &call.distinct };
+        let sort_keys =
+            Vec::from_iter(items.iter().map(|item| (item.target, SortOrder::new(call.args[item.target].ty, item))));
+        if !sort_keys.iter().all(|(_, order)| order.is_encodable()) {
+            return Err(not_yet("ORDER BY with such an operator in an aggregate"));
+        }
+        Ok(AggregateFunction {
+            initial: State::new(call, result, &sort_keys, is_moving, runtime)?,
+            sort_keys,
+            is_distinct: !call.distinct.is_empty(),
+            inputs: call.args.iter().cloned().map(Scalar::new).collect(),
+            column: if let [only] = &call.args[..] { eval::as_column(only) } else { None },
+            argument_count: call.nargs,
+            filter: call.filter.as_deref().cloned().map(Scalar::new),
+            direct_arguments: call.direct.iter().cloned().map(Scalar::new).collect(),
+        })
+    }
+
+    /// The accumulator of a group without inputs.
+    pub fn start(&self) -> Accumulator {
+        Accumulator(self.initial.clone())
+    }
+
+    /// An accumulator may grow with each input.
+    pub fn is_unbounded(&self) -> bool {
+        self.initial.is_unbounded()
+    }
+
+    /// The call has direct arguments, which may read the group's first row.
+    pub fn has_direct_arguments(&self) -> bool {
+        !self.direct_arguments.is_empty()
+    }
+
+    /// Evaluates FILTER and the arguments for the current row.
+    #[inline]
+    pub fn evaluate(&self, environment: &mut dyn Environment, input: &mut AggregateInput) -> Result<()> {
+        input.values.clear();
+        input.passes = self.filter.as_ref().map_or(Ok(true), |filter| filter.is_true(environment))?;
+        if input.passes && self.column.is_none() {
+            for scalar in &self.inputs {
+                input.values.push(scalar.eval(environment)?);
+            }
+        }
+        if matches!(&self.initial, State::OrderedSet(set) if set.ignores_nulls()) {
+            input.passes &= !matches!(self.values(input, environment.registers()), Some([Value::Null]));
+        }
+        Ok(())
+    }
+
+    /// The values of an input, while the registers hold its row. `None` if the row does not count.
+    #[inline]
+    pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
+        match self.column {
+            _ if !input.passes => None,
+            Some(column) if input.values.is_empty() => Some(std::slice::from_ref(&registers[column.index()])),
+            _ => Some(&input.values),
+        }
+    }
+
+    /// Appends the bytes of an input, while the registers hold its row.
+    pub fn serialize(&self, input: &AggregateInput, registers: &[Value], bytes: &mut Vec<u8>) {
+        bytes.push(input.passes.into());
+        self.values(input, registers).into_iter().flatten().for_each(|value| eval::serialize(value, bytes));
+    }
+
+    /// Announces how many sorted inputs follow. The registers hold the group's first row.
+    pub fn begin_sorted(
+        &self,
+        accumulator: &mut Accumulator,
+        count: u64,
+        environment: &mut dyn Environment,
+    ) -> Result<()> {
+        let State::OrderedSet(set) = &mut accumulator.0 else { return Ok(()) };
+        set.begin(
+            self.direct_arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<_>>()?,
+            count,
+        )
+    }
+
+    /// Adds an input.
+    #[inline]
+    pub fn advance(&self, accumulator: &mut Accumulator, values: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        accumulator.0.advance(&values[..self.argument_count], runtime)
+    }
+}
+
+#[cold]
+fn wrong_input() -> Error {
+    Error::internal("an aggregate got an input of another type")
+}

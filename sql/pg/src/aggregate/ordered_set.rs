@@ -1,0 +1,170 @@
+//! Ordered-set and hypothetical-set aggregates (manual, tables 9.60 and 9.61).
+//!
+//! They learn the number of their inputs first, and then see them in order. So they keep only the few that the result needs.
+
+use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
+
+use rupg_common::Result;
+use rupg_types::Value;
+
+use crate::{Runtime, eval::SortOrder};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Method {
+    PercentileDisc,
+    PercentileCont,
+    Mode,
+    Rank,
+    DenseRank,
+    PercentRank,
+    CumeDist,
+}
+
+#[derive(Clone)]
+pub(super) struct OrderedSet {
+    method: Method,
+    keys: Arc<[(usize, SortOrder)]>,
+    direct_arguments: Vec<Value>,
+    count: u64,
+    /// The inputs that percentiles need, by their position from 0.
+    samples: BTreeMap<u64, Value>,
+    /// Inputs so far; for a rank, those that it counts.
+    position: u64,
+    /// The first of the latest equal inputs, and their number.
+    run: (Vec<Value>, u64),
+    longest_run: (Value, u64),
+}
+
+impl OrderedSet {
+    /// By the name of the final function.
+    pub fn new(function: &str, keys: &[(usize, SortOrder)]) -> Option<Self> {
+        let method = match function.strip_suffix("_final")?.trim_end_matches("_multi") {
+            "percentile_disc" => Method::PercentileDisc,
+            "percentile_cont_float8" | "percentile_cont_interval" => Method::PercentileCont,
+            "mode" => Method::Mode,
+            "hypothetical_rank" => Method::Rank,
+            "hypothetical_dense_rank" => Method::DenseRank,
+            "hypothetical_percent_rank" => Method::PercentRank,
+            "hypothetical_cume_dist" => Method::CumeDist,
+            _ => return None,
+        };
+        Some(OrderedSet {
+            method,
+            keys: keys.into(),
+            direct_arguments: Vec::new(),
+            count: 0,
+            samples: BTreeMap::new(),
+            position: 0,
+            run: (Vec::new(), 0),
+            longest_run: (Value::Null, 0),
+        })
+    }
+
+    pub fn ignores_nulls(&self) -> bool {
+        matches!(self.method, Method::PercentileDisc | Method::PercentileCont | Method::Mode)
+    }
+
+    /// 22003 for a fraction outside of 0 to 1.
+    pub fn begin(&mut self, direct_arguments: Vec<Value>, count: u64) -> Result<()> {
+        self.count = count;
+        let fractions = match direct_arguments.first().filter(|_| self.ignores_nulls()) {
+            Some(Value::Array(array)) if count > 0 => Vec::from_iter(array.values.iter().flatten()),
+            other => Vec::from_iter(other),
+        };
+        for fraction in fractions {
+            let Value::Float8(fraction) = *fraction else { continue };
+            rupg_func::check_percentile(fraction)?;
+            let place = self.place(fraction);
+            self.samples.extend([place.floor(), place.ceil()].map(|at| (at as u64, Value::Null)));
+        }
+        self.direct_arguments = direct_arguments;
+        Ok(())
+    }
+
+    /// The position of a percentile, from 0. It may lie between two inputs.
+    fn place(&self, fraction: f64) -> f64 {
+        match self.method {
+            Method::PercentileDisc => (fraction * self.count as f64).ceil().max(1.0) - 1.0,
+            _ => fraction * (self.count as f64 - 1.0),
+        }
+    }
+
+    pub fn add(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        let first = input.first().ok_or_else(super::wrong_input)?;
+        let hypothetical = &self.direct_arguments[self.direct_arguments.len().saturating_sub(input.len())..];
+        let counts = match self.method {
+            Method::PercentileDisc | Method::PercentileCont => {
+                if let Some(sample) = self.samples.get_mut(&self.position) {
+                    *sample = first.clone();
+                }
+                true
+            }
+            Method::Mode => {
+                if self.extend_run(input, runtime)? > self.longest_run.1 {
+                    self.longest_run = (self.run.0[0].clone(), self.run.1);
+                }
+                true
+            }
+            Method::Rank | Method::PercentRank => self.compare(input, hypothetical, runtime)?.is_lt(),
+            Method::CumeDist => self.compare(input, hypothetical, runtime)?.is_le(),
+            Method::DenseRank => {
+                self.compare(input, hypothetical, runtime)?.is_lt() && self.extend_run(input, runtime)? == 1
+            }
+        };
+        self.position += u64::from(counts);
+        Ok(())
+    }
+
+    /// How many inputs so far equal this one.
+    fn extend_run(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<u64> {
+        if self.run.1 == 0 || self.compare(input, &self.run.0, runtime)?.is_ne() {
+            self.run = (input.to_vec(), 0);
+        }
+        self.run.1 += 1;
+        Ok(self.run.1)
+    }
+
+    fn compare(&self, left: &[Value], right: &[Value], runtime: &Runtime<'_>) -> Result<Ordering> {
+        let mut orders = self.keys.iter().map(|(at, order)| {
+            let (left, right) = left.get(*at).zip(right.get(*at)).ok_or_else(super::wrong_input)?;
+            order.compare(left, right, runtime)
+        });
+        orders.find(|order| !matches!(order, Ok(Ordering::Equal))).unwrap_or(Ok(Ordering::Equal))
+    }
+
+    pub fn result(&self) -> Result<Value> {
+        let (before, count) = (self.position as f64, self.count as f64);
+        Ok(match self.method {
+            Method::Rank | Method::DenseRank => Value::Int8(self.position as i64 + 1),
+            Method::PercentRank => Value::Float8(before / count.max(1.0)),
+            Method::CumeDist => Value::Float8((before + 1.0) / (count + 1.0)),
+            Method::Mode => self.longest_run.0.clone(),
+            Method::PercentileDisc | Method::PercentileCont => {
+                let mut result =
+                    self.direct_arguments.first().filter(|_| self.count > 0).cloned().unwrap_or(Value::Null);
+                self.replace_fractions(&mut result)?;
+                result
+            }
+        })
+    }
+
+    /// Replaces a fraction, or each fraction of an array, by its percentile.
+    fn replace_fractions(&self, value: &mut Value) -> Result<()> {
+        let place = match value {
+            Value::Float8(fraction) => self.place(*fraction),
+            Value::Array(array) => {
+                return array.values.iter_mut().flatten().try_for_each(|element| self.replace_fractions(element));
+            }
+            _ => return Ok(()),
+        };
+        *value = match [place.floor(), place.ceil()].map(|at| self.samples.get(&(at as u64))) {
+            [Some(exact), _] if place.fract() == 0.0 => exact.clone(),
+            [Some(Value::Float8(low)), Some(Value::Float8(high))] => Value::Float8(low + place.fract() * (high - low)),
+            [Some(Value::Interval(low)), Some(Value::Interval(high))] => {
+                Value::Interval(rupg_func::interval_lerp(low, high, place.fract())?)
+            }
+            _ => return Err(super::wrong_input()),
+        };
+        Ok(())
+    }
+}

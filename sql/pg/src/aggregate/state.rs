@@ -1,0 +1,203 @@
+//! The state of an aggregate, and the choice of its implementation by the support functions in `pg_aggregate`.
+
+use std::cmp::Ordering;
+
+use rupg_analyze::Aggref;
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{
+    collection::Collection,
+    extreme::MovingExtreme,
+    ordered_set::OrderedSet,
+    sum::{ExactSum, ExactVariance, FloatMoments, Statistic},
+    transition::Transition,
+};
+use crate::{
+    Runtime,
+    eval::{SortOrder, fast_path, function},
+    parse::parsed::not_yet,
+};
+
+/// The state of one call for one group or one window frame.
+#[derive(Clone)]
+pub struct Accumulator(pub(super) State);
+
+#[derive(Clone)]
+pub(super) enum State {
+    Count(i64),
+    /// `sum` of `smallint` and `integer`.
+    IntegerSum {
+        count: i64,
+        sum: i64,
+    },
+    Sum(Box<ExactSum>),
+    Average(Box<ExactSum>),
+    Variance(Box<ExactVariance>, Statistic),
+    Float(FloatMoments, Option<Statistic>),
+    Interval {
+        sum: Box<rupg_func::IntervalSum>,
+        is_average: bool,
+    },
+    /// The best value so far. It stays while it has this order to a new value.
+    Extreme(Value, Ordering),
+    MovingExtreme(Box<MovingExtreme>),
+    Collection(Box<Collection>),
+    OrderedSet(Box<OrderedSet>),
+    Transition(Transition),
+}
+
+impl State {
+    pub fn new(
+        call: &Aggref,
+        result: u32,
+        keys: &[(usize, SortOrder)],
+        is_moving: bool,
+        runtime: &Runtime<'_>,
+    ) -> Result<Self> {
+        let declaration = function::catalog_row(call.oid, runtime)?;
+        let missing = || not_yet(&format!("aggregate function {}", function::signature(declaration)));
+        let row = builtin::aggregate(call.oid).ok_or_else(missing)?;
+        let [step, last] =
+            [row.transfn, row.finalfn].map(|function| builtin::proc_by_oid(function).map_or("", |row| row.src));
+        let types = Vec::from_iter(call.args[..call.nargs].iter().map(|argument| argument.ty));
+        if row.kind != b'n' {
+            return Ok(State::OrderedSet(Box::new(OrderedSet::new(last, keys).ok_or_else(missing)?)));
+        }
+        // A user's aggregate may combine built-in functions with an initial value of its own.
+        let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
+        let native = State::of_numbers(step, last)
+            .or_else(|| State::of_extreme(step, declaration.rettype, is_moving))
+            .or_else(|| Collection::new(last, &types, result).map(Box::new).map(State::Collection));
+        match native.filter(|_| is_native) {
+            Some(state) => Ok(state),
+            None if row.transtype == oid::INTERNAL => Err(missing()),
+            None => Transition::new(row, declaration, (&types, result), is_moving, runtime).map(State::Transition),
+        }
+    }
+
+    fn of_numbers(step: &str, last: &str) -> Option<Self> {
+        Some(match (step, last) {
+            ("int8inc" | "int8inc_any" | "int8inc_float8_float8", _) => State::Count(0),
+            ("int2_sum" | "int4_sum", _) => State::IntegerSum { count: 0, sum: 0 },
+            (_, "numeric_sum" | "numeric_poly_sum") => State::Sum(Box::default()),
+            (_, "numeric_avg" | "numeric_poly_avg" | "int8_avg") => State::Average(Box::default()),
+            (_, "interval_sum" | "interval_avg") => {
+                State::Interval { sum: Box::default(), is_average: last == "interval_avg" }
+            }
+            ("float4_accum" | "float8_accum", _) => State::Float(FloatMoments::default(), Statistic::of(last)),
+            ("int2_accum" | "int4_accum" | "int8_accum" | "numeric_accum", _) => {
+                State::Variance(Box::default(), Statistic::of(last)?)
+            }
+            _ => return None,
+        })
+    }
+
+    fn of_extreme(step: &str, type_oid: u32, is_moving: bool) -> Option<Self> {
+        let keeps = match step {
+            _ if !fast_path::is_comparable(type_oid) => return None,
+            _ if step.ends_with("larger") || step == "boolor_statefunc" => Ordering::Greater,
+            _ if step.ends_with("smaller") || step == "booland_statefunc" => Ordering::Less,
+            _ => return None,
+        };
+        Some(if is_moving {
+            State::MovingExtreme(Box::new(MovingExtreme::new(keeps)))
+        } else {
+            State::Extreme(Value::Null, keeps)
+        })
+    }
+
+    pub fn is_unbounded(&self) -> bool {
+        match self {
+            State::Transition(transition) => transition.is_unbounded(),
+            other => matches!(other, State::Collection(_)),
+        }
+    }
+
+    pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        match (self, arguments) {
+            (State::Count(count), _) => *count += i64::from(!arguments.iter().any(Value::is_null)),
+            (State::Transition(transition), _) => transition.advance(arguments, runtime)?,
+            (State::Collection(collection), _) => collection.add(arguments, runtime)?,
+            (State::OrderedSet(set), _) => set.add(arguments, runtime)?,
+            (_, [] | [Value::Null, ..]) => {}
+            (State::IntegerSum { count, sum }, [value, ..]) => {
+                (*count, *sum) = (*count + 1, sum.wrapping_add(value.as_i64().unwrap_or_default()));
+            }
+            (State::Sum(sum) | State::Average(sum), [value, ..]) => sum.add(value)?,
+            (State::Variance(sums, _), [value, ..]) => sums.add(value)?,
+            (State::Float(moments, _), [value, ..]) => {
+                moments.add(fast_path::float(value).ok_or_else(super::wrong_input)?)?
+            }
+            (State::Interval { sum, .. }, [Value::Interval(value)]) => sum.add(value)?,
+            (State::Interval { .. }, _) => return Err(super::wrong_input()),
+            (State::Extreme(best, keeps), [value, ..]) => {
+                if fast_path::compare(best, value) != Some(*keeps) {
+                    *best = value.clone();
+                }
+            }
+            (State::MovingExtreme(extreme), [value, ..]) => extreme.add(value),
+        }
+        Ok(())
+    }
+}
+
+impl Accumulator {
+    /// [`Accumulator::retreat`] may succeed.
+    pub fn is_invertible(&self) -> bool {
+        match &self.0 {
+            State::Count(_) | State::IntegerSum { .. } | State::Sum(_) | State::Average(_) => true,
+            State::Variance(..) | State::MovingExtreme(_) => true,
+            State::Transition(transition) => transition.is_invertible(),
+            _ => false,
+        }
+    }
+
+    /// Removes the oldest input. After `false` the accumulator is useless, and the caller starts a new one.
+    pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
+        match (&mut self.0, arguments) {
+            (State::Transition(transition), _) => return transition.retreat(arguments, runtime),
+            (State::Collection(_), _) => return Ok(false),
+            _ if arguments.iter().any(Value::is_null) => {}
+            (State::Count(count), _) => *count -= 1,
+            (State::IntegerSum { count, sum }, [value]) => {
+                (*count, *sum) = (*count - 1, sum.wrapping_sub(value.as_i64().unwrap_or_default()));
+            }
+            (State::Sum(sum) | State::Average(sum), [value]) => return Ok(sum.remove(value)),
+            (State::Variance(sums, _), [value]) => return sums.remove(value),
+            (State::MovingExtreme(extreme), _) => return Ok(extreme.remove_oldest()),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// The result for the inputs so far.
+    pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
+        match &self.0 {
+            State::IntegerSum { count: 0, .. } => Ok(Value::Null),
+            State::Count(number) | State::IntegerSum { sum: number, .. } => Ok(Value::Int8(*number)),
+            State::Sum(sum) => sum.sum(),
+            State::Average(sum) => sum.average(),
+            State::Variance(sums, statistic) => sums.result(*statistic),
+            State::Float(moments, statistic) => Ok(moments.result(*statistic).map_or(Value::Null, Value::Float8)),
+            State::Interval { sum, is_average } => {
+                Ok(if *is_average { sum.avg()? } else { sum.sum()? }.map_or(Value::Null, Value::Interval))
+            }
+            State::Extreme(best, _) => Ok(best.clone()),
+            State::MovingExtreme(extreme) => Ok(extreme.result()),
+            State::Collection(collection) => Collection::clone(collection).finish(),
+            State::OrderedSet(set) => set.result(),
+            State::Transition(transition) => transition.result(runtime),
+        }
+    }
+
+    /// The result. It frees the state, so the accumulator is useless afterwards.
+    pub fn finish(&mut self, runtime: &Runtime<'_>) -> Result<Value> {
+        match std::mem::replace(&mut self.0, State::Count(0)) {
+            State::Collection(collection) => collection.finish(),
+            state => Accumulator(state).result(runtime),
+        }
+    }
+}

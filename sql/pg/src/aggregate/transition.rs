@@ -1,0 +1,117 @@
+//! Aggregates that run by their state transition function, as those of users do (manual, CREATE AGGREGATE and 38.12.1).
+
+use std::sync::Arc;
+
+use rupg_analyze::{Env, types};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::{AggregateRow, ProcRow};
+use rupg_types::Value;
+
+use crate::{Runtime, eval::function::Function};
+
+struct SupportFunctions {
+    forward: Function,
+    inverse: Option<Function>,
+    /// With its number of arguments. All but the state are NULL (FINALFUNC_EXTRA).
+    last: Option<(Function, usize)>,
+    has_initial_value: bool,
+    is_unbounded: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Transition {
+    functions: Arc<SupportFunctions>,
+    state: Value,
+    /// The inputs that the state contains.
+    count: u64,
+}
+
+impl Transition {
+    pub fn new(
+        row: &AggregateRow,
+        declaration: &ProcRow,
+        (arguments, result): (&[u32], u32),
+        is_moving: bool,
+        runtime: &Runtime<'_>,
+    ) -> Result<Self> {
+        let catalog = Env::catalog(runtime).filter(|_| is_moving);
+        let moving =
+            catalog.and_then(|catalog| catalog.aggregates().find(|it| it.function == row.fnoid && it.minvtransfn != 0));
+        let (forward, last, has_extra, declared, initial) = match moving {
+            Some(it) => (it.mtransfn, it.mfinalfn, it.mfinalextra, it.mtranstype, it.minitval.as_deref()),
+            None => (row.transfn, row.finalfn, row.finalextra, row.transtype, row.initval),
+        };
+        let state_type = match types::is_polymorphic(declared) {
+            true if last == 0 => result,
+            true => rupg_analyze::resolve_polymorphic(arguments, &mut declaration.argtypes.to_vec(), declared)?,
+            false => declared,
+        };
+        let all = [&[state_type], arguments].concat();
+        let step = |function| Function::new(function, all.clone(), state_type, runtime);
+        let of_last = if has_extra { &all[..] } else { &all[..1] };
+        let last = (last != 0).then(|| Function::new(last, of_last.to_vec(), result, runtime)).transpose()?;
+        let functions = Arc::new(SupportFunctions {
+            forward: step(forward)?,
+            inverse: moving.map(|it| step(it.minvtransfn)).transpose()?,
+            last: last.map(|function| (function, of_last.len())),
+            has_initial_value: initial.is_some(),
+            is_unbounded: row.sortop == 0 && types::row(state_type).is_some_and(|row| row.len < 0),
+        });
+        let state = initial.map_or(Ok(Value::Null), |text| Env::input(runtime, state_type, text, -1))?;
+        Ok(Transition { functions, state, count: 0 })
+    }
+
+    pub fn is_unbounded(&self) -> bool {
+        self.functions.is_unbounded
+    }
+
+    pub fn is_invertible(&self) -> bool {
+        self.functions.inverse.is_some()
+    }
+
+    /// A strict function skips inputs with a NULL. Without an initial value, its first input becomes the state.
+    pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        let SupportFunctions { forward, has_initial_value, .. } = &*self.functions;
+        if forward.skips(arguments) {
+            return Ok(());
+        }
+        self.count += 1;
+        match arguments.first() {
+            Some(first) if self.count == 1 && forward.row.strict && !has_initial_value => self.state = first.clone(),
+            _ => apply(forward, &mut self.state, arguments, runtime)?,
+        }
+        if self.is_invertible() && self.state.is_null() {
+            let message = "moving-aggregate transition function must not return null";
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        Ok(())
+    }
+
+    /// The inverse function declines with NULL. It is never asked to remove the only input.
+    pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
+        match &self.functions.inverse {
+            Some(inverse) if inverse.skips(arguments) => Ok(true),
+            Some(inverse) if self.count > 1 => {
+                self.count -= 1;
+                apply(inverse, &mut self.state, arguments, runtime).map(|()| !self.state.is_null())
+            }
+            _ => Ok(false),
+        }
+    }
+
+    pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
+        let Some((function, count)) = &self.functions.last else { return Ok(self.state.clone()) };
+        let mut arguments = vec![self.state.clone()];
+        arguments.resize(*count, Value::Null);
+        function.call(&arguments, runtime)
+    }
+}
+
+fn apply(function: &Function, state: &mut Value, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+    let old = std::mem::replace(state, Value::Null);
+    *state = match arguments {
+        [only] if function.fast_path.is_some() => function.call_binary(&old, only, runtime)?,
+        _ => function.call(&Vec::from_iter([old].into_iter().chain(arguments.iter().cloned())), runtime)?,
+    };
+    Ok(())
+}

@@ -1,0 +1,436 @@
+//! From a parsed statement to an analysed one: every name resolved, every type decided.
+
+use std::{borrow::Cow, sync::Arc};
+
+use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, MatchKind, MergeClause, Params, Query};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{ColumnRef, Node, ResTarget, RowExpr, SelectStmt};
+use rupg_types::{Value, oid};
+
+use crate::{
+    Facts, Names,
+    analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
+    compat::{column_definitions, fifteen, function_alias, group_keys, row_domains, wait_policy},
+    extensions::base_type,
+    functions::{c_collation, own},
+    oids::VIEWS,
+    parse::{
+        json_subscripts, lists,
+        parsed::{Parsed, not_yet},
+        walk::{each_node, each_query, try_visit_mut, visit},
+    },
+    query::{statement::Statement, system},
+    runtime::Runtime,
+    tree,
+};
+
+/// A statement and its names, with what it reads of system tables.
+fn said(parsed: &Parsed, names: Arc<Names>) -> Result<(Cow<'_, Node>, Arc<Names>)> {
+    if !parsed.text().to_ascii_lowercase().contains("pg_") {
+        return Ok((Cow::Borrowed(&parsed.node), names));
+    }
+    let mut node = parsed.node.clone();
+    let names = system::put_into_text(&mut node, names)?;
+    Ok((Cow::Owned(node), names))
+}
+
+/// Some write may be changed by a rule.
+fn has_rules(names: &Names) -> bool {
+    names.catalog().rules().any(|rule| rule.event != VIEWS)
+}
+
+/// 0A000 for a write whose rules are left out: one in WITH or in a function, and MERGE.
+fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
+    let merges = matches!(node, Node::MergeStmt(_));
+    if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
+        return Err(not_yet("such a change where tables have rules"));
+    }
+    let mut inner = Vec::new();
+    lists::children(node, &mut inner);
+    inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
+}
+
+/// 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. The rewriter checks only the named relation.
+fn check_view_upsert(query: &Query, names: &Names) -> Result<()> {
+    /// `pg_rewrite.ev_type`.
+    const ON_UPDATE: u8 = b'2';
+    let has_rule = |table: u32| names.catalog().rules().any(|rule| rule.relation == table && rule.event == ON_UPDATE);
+    if query.write.as_ref().is_some_and(|write| write.views > 0 && write.on_conflict.is_some() && has_rule(write.table))
+    {
+        let message = "INSERT with ON CONFLICT clause cannot be used with table that has INSERT or UPDATE rules";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
+}
+
+/// The analyser casts a subquery's whole row to a row type only as `ROW(name.*)`. Writes that where `error` points; `false` for another error.
+fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
+    let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
+    let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
+    let is_there = |location: i32| usize::try_from(location) == Ok(place);
+    each_node(statement, &mut |node| {
+        let row = match node {
+            // The column keeps its name.
+            Node::ResTarget(target) if matches!(&target.val, Some(Node::TypeCast(cast)) if is_there(cast.location)) => {
+                target.name.get_or_insert_with(|| rupg_analyze::figure_colname(target.val.as_ref()).into());
+                None
+            }
+            Node::TypeCast(cast) if is_there(cast.location) => cast.arg.as_mut(),
+            Node::FuncCall(call) => call
+                .args
+                .iter_mut()
+                .flatten()
+                .find(|arg| matches!(arg, Node::ColumnRef(name) if is_there(name.location))),
+            _ => None,
+        };
+        if let Some(row) = row
+            && let Node::ColumnRef(name) = row
+            && let [table] | [table, Some(Node::A_Star(_))] = &name.fields[..]
+        {
+            let all = ColumnRef {
+                fields: vec![table.clone(), Some(Node::A_Star(Default::default()))],
+                location: name.location,
+            };
+            let (location, args) = (name.location, vec![Some(Node::ColumnRef(Box::new(all)))]);
+            (*row, found) = (Node::RowExpr(Box::new(RowExpr { args, location, ..RowExpr::default() })), true);
+        }
+    });
+    found
+}
+
+/// JDBC passes a parameter of type `void` for each result of `{? = call f(?)}`. PostgreSQL leaves such an argument out (`ParseFuncOrColumn`).
+fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
+    let is_void = |argument: &Option<Node>| {
+        let Some(Node::ParamRef(parameter)) = argument else { return false };
+        usize::try_from(parameter.number - 1).is_ok_and(|at| declared.get(at) == Some(&oid::VOID))
+    };
+    each_node(statement, &mut |node| {
+        if let Node::FuncCall(call) = node {
+            call.args.retain(|argument| !is_void(argument));
+        }
+    });
+}
+
+/// The error that PostgreSQL 15 reports first, in a statement whose analysis has failed with `error`.
+fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
+    let fails = |node: &Node| analyse(node).err();
+    let error = lists::error_of_item(statement, &error, fails).map_or(error, fifteen::worded);
+    let error = fifteen::later_cast_before(statement, fails).unwrap_or(error);
+    let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
+    let mut nested =
+        calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate(&analyse(&call).ok()?));
+    nested.find(is_before).unwrap_or(error)
+}
+
+/// The first few calls in select lists and HAVING that have a subquery as an argument, each as a query over its own FROM.
+fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
+    /// Each call costs an analysis.
+    const MAX_CALLS: usize = 16;
+    let mut queries = Vec::new();
+    each_node(&mut statement.clone(), &mut |node| {
+        let Node::SelectStmt(select) = node else { return };
+        let (from, with) = (&select.fromClause, &select.withClause);
+        for clause in select.targetList.iter_mut().flatten().chain(&mut select.havingClause) {
+            each_node(clause, &mut |call| {
+                let mut has_subquery = false;
+                if matches!(call, Node::FuncCall(_)) && queries.len() < MAX_CALLS {
+                    each_node(call, &mut |part| has_subquery |= matches!(part, Node::SubLink(_)));
+                }
+                if has_subquery {
+                    let target = Node::ResTarget(Box::new(ResTarget { val: Some(call.clone()), ..Default::default() }));
+                    let query = SelectStmt {
+                        targetList: vec![Some(target)],
+                        fromClause: from.clone(),
+                        withClause: with.clone(),
+                        ..Default::default()
+                    };
+                    queries.push(Node::SelectStmt(Box::new(query)));
+                }
+            });
+        }
+    });
+    queries
+}
+
+/// What rules make of a statement, the types of its parameters, and the error of COPY for it.
+type Ruled = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
+
+impl Statement {
+    /// Analyses a statement. `declared` are the types of parameters that the client said, 0 for "find out"; `extended`: there may be more.
+    pub fn new(parsed: &Parsed, names: Arc<Names>, declared: &[u32], extended: bool, facts: &Facts) -> Result<Self> {
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
+            return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        }
+        parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
+        let (mut node, names) = said(parsed, names)?;
+        if parsed.has_collate {
+            c_collation::mark(node.to_mut());
+        }
+        if let Node::MergeStmt(merge) = &*node
+            && merge.withClause.as_ref().is_some_and(|with| with.recursive)
+        {
+            let message = "WITH RECURSIVE is not supported for MERGE statement";
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        if has_rules(&names) {
+            check_rules(node.to_mut(), &Runtime::naming(facts, &names))?;
+        }
+        if base_type::has_text(names.catalog()) {
+            base_type::mark_casts(node.to_mut());
+        }
+        if declared.contains(&oid::VOID) {
+            drop_void_arguments(node.to_mut(), declared);
+        }
+        let parameters = Params { types: declared.to_vec(), variable: extended };
+        loop {
+            let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
+                let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
+                column_privileges::omit_defaults(&mut query, Some(&*node), &names, runtime);
+                wait_policy::restore(query, &node, names.catalog())
+            });
+            match analysed.as_ref().err().and_then(json_subscripts::refused) {
+                Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
+                _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+                _ => {
+                    let analyse =
+                        |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
+                    return analysed.map_err(|error| c_collation::locate(first_error(&node, error, analyse)));
+                }
+            }
+        }
+    }
+
+    /// What the rules of its table make of a write (manual, 41.4): statements that run one after the other, and which of them the client is
+    /// told of. `None` when the table has no rules for it.
+    pub fn by_rules(
+        parsed: &Parsed,
+        names: Arc<Names>,
+        declared: &[u32],
+        extended: bool,
+        facts: &Facts,
+    ) -> Result<Option<Ruled>> {
+        if !has_rules(&names) {
+            return Ok(None);
+        }
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
+            return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        }
+        let (node, names) = said(parsed, names)?;
+        let rules = BoundRules::new(parsed.source().0, &names, facts)?;
+        let products = rules.rewrite(&node).map_err(fifteen::worded)?;
+        let parameters = Params { types: declared.to_vec(), variable: extended };
+        let statement = |product: &rupg_analyze::Product| {
+            let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
+            let mut query = query.map_err(fifteen::worded)?;
+            let authorship = rules.assign_privileges(&node, product, &mut query)?;
+            crate::compat::rule_rows::compute_where_read(&mut query);
+            let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
+                wait_policy::restore(query, &product.stmt, names.catalog())
+            })?;
+            match &analysed.query.write {
+                Some(_) => Ok((analysed, product.sets_tag)),
+                None => Err(not_yet("a rule that reads rows and writes none")),
+            }
+        };
+        let Some(products) = products else { return Ok(None) };
+        let statements = products.iter().map(statement).collect::<Result<_>>()?;
+        // The rules may drop every use of a parameter.
+        let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
+        let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
+        Ok(Some((statements, types, rupg_analyze::copy_rules_error(&products))))
+    }
+
+    fn analysed(
+        parsed: &Parsed,
+        names: &Arc<Names>,
+        facts: &Facts,
+        declared: &[u32],
+        authorship: &Authorship,
+        analyse: impl FnOnce(&Runtime<'_>) -> Result<Query>,
+    ) -> Result<Self> {
+        let runtime = Runtime::naming(facts, names);
+        let query = analyse(&runtime).map_err(fifteen::worded)?;
+        // Queries of system views are of that later version.
+        let is_said = |oid: u32| {
+            let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
+            !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
+        };
+        if let Some(function) = query.funcs.iter().find(|oid| fifteen::later_function(**oid) && is_said(**oid)) {
+            return Err(fifteen::undefined(*function));
+        }
+        if let Some(error) = fifteen::later_cast(&query).or_else(|| typed_too_late(&query)) {
+            return Err(error);
+        }
+        Self::settled_on(query, names, &runtime, Some(declared), authorship)
+    }
+
+    /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
+    pub(crate) fn settled_on(
+        mut query: Query,
+        names: &Arc<Names>,
+        runtime: &Runtime<'_>,
+        declared: Option<&[u32]>,
+        authorship: &Authorship,
+    ) -> Result<Self> {
+        nested_aggregate(&query).map_or(Ok(()), Err)?;
+        let mut refusal = None;
+        if let Some(authority) = runtime.authority() {
+            column_privileges::add_excluded(&mut query, runtime);
+            privileges::check_schemas(&query, authorship, runtime, &*authority)?;
+            row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
+            refusal = privileges::check(&query, names, &*authority).err();
+        }
+        query.perms.clear();
+        base_type::retype(&mut query, names.catalog(), declared);
+        base_type::lower(&mut query, names.catalog())?;
+        each_query(&mut query, &mut |query| check_elements(query, names));
+        each_query(&mut query, &mut |query| crate::compat::nested_domains::put_in(query, names.catalog()));
+        try_visit_mut(&mut query, |query| {
+            function_alias::check(query)?;
+            group_keys::check(query)?;
+            check_view_upsert(query, names)?;
+            row_domains::check(query)?;
+            query
+                .relations
+                .iter_mut()
+                .try_for_each(|relation| column_definitions::attach(relation, own::takes_column_list))
+        })?;
+        each_query(&mut query, &mut own::put_in);
+        c_collation::put_in(&mut query, names);
+        let names = system::put_in(&mut query, names)?;
+        system::settle_table_oids(&mut query);
+        let statement = Statement { query, names, refusal };
+        statement.check()?;
+        Ok(statement)
+    }
+
+    /// 23502 and 23514 for a parameter that its domain does not allow.
+    pub fn check_parameters(&self, parameters: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        let mut of_users =
+            self.query.params.iter().zip(parameters).filter(|(oid, _)| crate::oids::object_of(**oid).is_some());
+        of_users.try_for_each(|(oid, value)| rupg_exec::check_input(*oid, value, runtime))
+    }
+
+    /// 42601 for the syntax of later versions, 0A000 for what cannot be planned yet.
+    fn check(&self) -> Result<()> {
+        let query = &self.query;
+        match &query.write {
+            Some(write) if write.merge.as_ref().is_some_and(|merge| merge.clauses.iter().any(by_source)) => {
+                Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"BY\""))
+            }
+            Some(write) if write.merge.is_some() && write.returning.is_some() => {
+                Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"RETURNING\""))
+            }
+            Some(write) if write.merge.is_some() && write.instead => Err(not_yet("MERGE into a view")),
+            Some(write) if write.returning.iter().any(|returning| tree::reads_system_column(returning, tree::XMIN)) => {
+                Err(not_yet("the system column xmin"))
+            }
+            _ if reads_cursor(query) => Err(not_yet("WHERE CURRENT OF")),
+            _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// 42P08 for `$1 IS NULL OR a = $1`: the parameter gets its type only after the test.
+fn typed_too_late(query: &Query) -> Option<Error> {
+    let is_late = |expr: &Expr| match &expr.kind {
+        ExprKind::NullTest(operand, _)
+            if let (ExprKind::Param(number), oid::UNKNOWN) = (&operand.kind, operand.ty)
+                && query.params.get(number - 1).is_some_and(|found| *found != oid::UNKNOWN) =>
+        {
+            let message = format!("could not determine data type of parameter ${number}");
+            Some(Error::new(SqlState::AMBIGUOUS_PARAMETER, message).with_position(operand.location))
+        }
+        _ => None,
+    };
+    let exprs = if query.params.is_empty() { Vec::new() } else { query.all_exprs(0) };
+    exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| is_late(expr)))
+}
+
+/// Has casts to an array of a domain check each element. The analyser only relabels such an array.
+fn check_elements(query: &mut Query, names: &Names) {
+    let domain_of = |array: u32| {
+        let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
+        element.domain.as_ref().map(|domain| (element.oid, (domain.base, domain.typmod)))
+    };
+    query.each_expr_mut(0, &mut |expr, _| {
+        expr.each_mut(0, &mut |expr, _| {
+            if let ExprKind::Relabel(arg, form) = &expr.kind
+                && let Some((domain, base)) = domain_of(expr.ty).filter(|_| arg.ty != expr.ty)
+            {
+                let checked = ExprKind::CoerceToDomain(Box::new(fitted_element(base, *form)), *form);
+                expr.kind = ExprKind::ArrayCoerce {
+                    arg: arg.clone(),
+                    element: Box::new(Expr::new(checked, domain)),
+                    form: *form,
+                };
+            }
+            false
+        });
+    });
+}
+
+fn reads_cursor(query: &Query) -> bool {
+    let is_it = |expr: &Expr, _| matches!(expr.kind, ExprKind::CurrentOf(_)).then_some(());
+    query.filter.iter().any(|filter| filter.find(0, &mut |expr, depth| is_it(expr, depth)).is_some())
+}
+
+/// An element for a domain over `base` with this modifier, such as `varchar(4)`.
+fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
+    let element = Expr::new(ExprKind::CaseTest, base);
+    let fits = builtin::cast(base, base).filter(|_| type_mod >= 0).and_then(|cast| builtin::proc_by_oid(cast.func));
+    let Some(fits) = fits else { return element };
+    let constant = |value, oid| Expr::new(ExprKind::Const(value), oid);
+    let (type_mod, is_explicit) = (Value::Int4(type_mod), Value::Bool(form == CastForm::Explicit));
+    let mut args = vec![element, constant(type_mod, oid::INT4), constant(is_explicit, oid::BOOL)];
+    args.truncate(fits.argtypes.len());
+    Expr::new(ExprKind::Func(Func { oid: fits.oid, args, form: FuncForm::Call, variadic: false, retset: false }), base)
+}
+
+fn by_source(clause: &MergeClause) -> bool {
+    clause.kind == MatchKind::NotMatchedBySource
+}
+
+/// 42803 for an aggregate in a subquery that is an argument of one of the same level: `sum((SELECT min(outer.x) FROM …))`.
+fn nested_aggregate(query: &Query) -> Option<Error> {
+    let mut found = None;
+    visit(query, &mut |query| {
+        for expr in query.exprs() {
+            let inner = expr.find(0, &mut |expr, depth| match &expr.kind {
+                ExprKind::Agg(call) if depth == 0 => {
+                    call.args.iter().chain(call.filter.as_deref()).find_map(|argument| {
+                        argument.find(0, &mut |expr, depth| match &expr.kind {
+                            ExprKind::Agg(inner) if depth > 0 && inner.levels_up == depth => Some(expr.location),
+                            _ => None,
+                        })
+                    })
+                }
+                _ => None,
+            });
+            found = found.or(inner);
+        }
+    });
+    let message = "aggregate function calls cannot be nested";
+    found.map(|location| Error::new(SqlState::GROUPING_ERROR, message).with_position(location))
+}
+
+/// `(a, b) IN ((…), (…))` is made a comparison of whole records, which knows no NULL; PostgreSQL compares field by field.
+fn compares_records(query: &Query) -> bool {
+    const RECORD_COMPARISONS: [u32; 2] = [2981, 2982];
+    let is_row = |expr: &rupg_analyze::Expr| matches!(expr.kind, ExprKind::Row(..));
+    let mut found = false;
+    visit(query, &mut |query| {
+        for expr in query.exprs() {
+            let compared = expr.find(0, &mut |expr, _| match &expr.kind {
+                ExprKind::Func(call) if RECORD_COMPARISONS.contains(&call.oid) && call.args.iter().all(is_row) => {
+                    Some(())
+                }
+                _ => None,
+            });
+            found |= compared.is_some();
+        }
+    });
+    found
+}

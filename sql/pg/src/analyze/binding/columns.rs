@@ -1,0 +1,174 @@
+//! Writes the references to columns and fields of a definition with the names of the new catalog.
+
+use std::collections::BTreeSet;
+
+use rupg_sql::nodes::RangeVar;
+
+use super::{
+    range_table::{ColumnName, Origin},
+    references::ColumnUse,
+    rewrite::{RenameMode, Rewriter, full_name, relation_oid},
+    sites::Sites,
+};
+use crate::{
+    Address,
+    catalog::aliases,
+    oids::object_of,
+    parse::parsed::{qualified, quoted},
+};
+
+impl<'a> Rewriter<'a> {
+    /// The new name of a renamed column, an empty one for a dropped column, and `None` for any other.
+    pub(super) fn new_column_name(&self, (relation, number): Origin) -> Option<&'a str> {
+        let old = self.old.relation(relation)?.column(number)?;
+        let new = self.new.catalog().relation(relation)?.column(number)?;
+        (new.name != old.name).then_some(if new.dropped { "" } else { new.name.as_str() })
+    }
+
+    /// The columns that a relation has only in the new catalog.
+    pub(super) fn added_columns(&self, relation: u32) -> Vec<&'a str> {
+        let both = self.old.relation(relation).zip(self.new.catalog().relation(relation));
+        let added = both.into_iter().flat_map(|(old, new)| new.columns.iter().skip(old.columns.len()));
+        added.map(|column| column.name.as_str()).collect()
+    }
+
+    /// The names of a relation's added and renamed columns.
+    fn new_column_names(&self, relation: u32) -> Vec<&'a str> {
+        let numbers = (1..i16::MAX).take(self.old.relation(relation).map_or(0, |old| old.columns.len()));
+        let renamed = numbers.filter_map(|number| self.new_column_name((relation, number)));
+        renamed.chain(self.added_columns(relation)).collect()
+    }
+
+    /// Whether a new or renamed column of another relation than `own` may capture a name without a qualifier.
+    fn is_contested(&self, name: &str, own: u32) -> bool {
+        let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own);
+        others.any(|used| self.new_column_names(used.oid).contains(&name))
+    }
+
+    /// The qualifier and the name that replace `name`, which is one of the column's names.
+    fn new_names(&self, column: &ColumnUse, name: &ColumnName) -> (String, String) {
+        let follows = column.is_target || !self.aliased_items.contains(&column.names[0].qualifier);
+        let is_table_name = |old: &rupg_catalog::Relation| follows && name.is_table_name && old.name == name.qualifier;
+        let table = self.old.relation(column.origin.0).filter(|old| is_table_name(old));
+        let table = table.and_then(|old| self.new.catalog().relation(old.oid));
+        let renamed = self.new_column_name(column.origin).filter(|_| follows && !name.is_alias);
+        (table.map_or(&name.qualifier, |new| &new.name).clone(), renamed.unwrap_or(name.column.as_str()).to_owned())
+    }
+
+    /// The column of a write's own table that the tokens name. The analysed tree has a view's base table there, and no arbiter.
+    fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
+        let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
+        let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
+        let own = alias.unwrap_or(old.name.as_str());
+        let qualifier = if last > first { self.source.word(last - 2) } else { own };
+        let origin = (old.oid, old.column_number(&column).filter(|_| qualifier == own || qualifier == "excluded")?);
+        let name =
+            ColumnName { qualifier: qualifier.to_owned(), column, is_table_name: alias.is_none(), is_alias: false };
+        Some(ColumnUse { location: 0, origin, names: vec![name], is_target: true })
+    }
+
+    /// Rewrites the dotted name at a location: a column, `*`, a whole row, a parameter, or a call in the form `t.f`.
+    pub(super) fn column_ref(&mut self, location: i32, sites: &Sites) -> Option<()> {
+        let (source, first, place) = (&self.source, self.source.at(location)?, usize::try_from(location).ok()?);
+        let (last, uses) = (source.name_end(first), &self.references.columns);
+        if let Some((_, function)) = self.references.functions.iter().find(|(own, _)| *own == place && last > first) {
+            let (id, name) = (object_of(*function)?, &self.new.catalog().function(*function)?.name);
+            let call = format!("{}({}.*)", qualified(&aliases::schema(id), name), source.slice(first, last - 2));
+            return self.rename(first, name, &call);
+        }
+        if let Some(number) = self.references.parameters.get(&place).copied() {
+            let is_captured = first == last && self.is_contested(source.word(first), 0);
+            return if is_captured { self.rename(first, "", &format!("${number}")) } else { None };
+        }
+        // The analyser keeps one of equal expressions in the select list, GROUP BY and ORDER BY.
+        let is_equal = |own: &&ColumnUse| {
+            source.at(own.location).is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
+        };
+        let analysed = || uses.iter().find(|own| own.location == place).or_else(|| uses.iter().find(is_equal)).cloned();
+        let target = sites.write_targets.get(&location).and_then(|table| self.target_column(table, first, last));
+        let column = target.or_else(analysed)?;
+        if source.is(last, "*") && column.origin.1 != 0 {
+            let all = Vec::from_iter(uses.iter().filter(|own| own.location == column.location));
+            let origins = BTreeSet::from_iter(all.iter().map(|own| own.origin.0));
+            if self.mode == RenameMode::Aliases || origins.iter().any(|own| !self.new_column_names(*own).is_empty()) {
+                let list = self.column_list(&all, first, sites.targets.iter().any(|(own, _)| *own == location));
+                return self.rename(first, "*", &list);
+            }
+        }
+        self.column(&column, first, last)
+    }
+
+    /// The outermost name of a column that fits the dotted name at token `first`.
+    fn name_in_text<'c>(&self, column: &'c ColumnUse, first: usize) -> &'c ColumnName {
+        let (source, last) = (&self.source, self.source.name_end(first));
+        let fits = |name: &&ColumnName| {
+            (first == last || source.word(last - 2) == name.qualifier)
+                && (source.is(last, "*") || source.word(last) == name.column)
+        };
+        column.names.iter().rfind(fits).unwrap_or(&column.names[0])
+    }
+
+    fn column(&mut self, column: &ColumnUse, first: usize, last: usize) -> Option<()> {
+        let (source, old) = (&self.source, self.name_in_text(column, first));
+        let ((relation, name), is_star) = (self.new_names(column, old), source.is(last, "*"));
+        if column.origin.1 == 0 && !is_star {
+            return self.rename(first, &relation, &quoted(&relation));
+        }
+        let is_renamed = source.word(last) == old.column && name != old.column;
+        let own = if is_renamed { quoted(&name) } else { source.slice(last, last).to_owned() };
+        let name = if is_renamed { name } else { source.word(last).to_owned() };
+        let has_aliases = self.mode == RenameMode::Aliases;
+        let qualifier = match last - first {
+            _ if self.is_of_table && !is_star => None,
+            // A merged column of USING has no relation, and the source row in a clause of MERGE has no name.
+            _ if relation.is_empty() => (last > first).then(|| source.slice(first, last - 2).to_owned()),
+            0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
+            0 => ((is_renamed && has_aliases) || self.is_contested(&name, column.origin.0)).then(|| quoted(&relation)),
+            2 if source.word(first) != old.qualifier || relation == old.qualifier => {
+                Some(source.slice(first, first).to_owned())
+            }
+            length if length == 2 || has_aliases => Some(quoted(&relation)),
+            _ => full_name(self.new.catalog(), self.new.catalog().relation(column.origin.0)?.namespace, &relation)
+                .or_else(|| Some(quoted(&relation))),
+        };
+        let written = qualifier.map_or_else(|| own.clone(), |qualifier| format!("{qualifier}.{own}"));
+        self.rename(first, &name, &written)
+    }
+
+    /// What the `*` that begins at token `first` stood for.
+    fn column_list(&self, columns: &[&ColumnUse], first: usize, is_result: bool) -> String {
+        let mut seen = BTreeSet::new();
+        let item = |column: &&ColumnUse| {
+            let old = self.name_in_text(column, first);
+            let (relation, name) = self.new_names(column, old);
+            let written = if relation.is_empty() { quoted(&name) } else { qualified(&relation, &name) };
+            if is_result && name != old.column { format!("{written} AS {}", quoted(&old.column)) } else { written }
+        };
+        Vec::from_iter(columns.iter().map(item).filter(|item| seen.insert(item.clone()))).join(", ")
+    }
+
+    /// Rewrites a column that INSERT, SET or ON CONFLICT lists.
+    pub(super) fn assignment(&mut self, table: &RangeVar, location: i32) -> Option<()> {
+        let (table, at) = (relation_oid(self.runtime, table)?, self.source.at(location)?);
+        let number = self.old.relation(table)?.column_number(self.source.word(at))?;
+        self.references.addresses.insert(Address { column: u32::try_from(number).ok()?, ..Address::relation(table) });
+        let name = self.new_column_name((table, number))?;
+        self.source.replace(at, at, &quoted(name));
+        Some(())
+    }
+
+    /// Rewrites a renamed field of a row value. Fields have no location: they follow a bracket, a parameter or an assigned column.
+    pub(super) fn field(&mut self, origin: Origin, sites: &Sites) -> Option<()> {
+        let new = quoted(self.new_column_name(origin)?);
+        let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());
+        let brackets = (0..source.count()).filter(|at| source.is(*at, ")") || source.is(*at, "]"));
+        let parameters = self.references.parameters.keys().filter_map(|location| source.at(*location));
+        let assigned = sites.assignments.iter().filter_map(|(_, location)| source.at(*location));
+        let rows = brackets.chain(parameters).chain(assigned);
+        let fields = rows.flat_map(|row| (row + 2..=source.name_end(row)).step_by(2));
+        let fields = Vec::from_iter(fields.filter(|at| source.word(*at) == old));
+        fields.into_iter().for_each(|at| self.source.replace(at, at, &new));
+        self.lost_names.insert(old);
+        Some(())
+    }
+}

@@ -1,0 +1,237 @@
+//! Binds the expressions of tables and domains, and reads what their parse trees say.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use rupg_analyze::{Expr, node};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{ColumnRef, Equal, Node};
+use rupg_types::oid;
+
+use super::{
+    references::{Collector, References, assigned, type_name},
+    rewrite::{Rewriter, full_name},
+    sites::Sites,
+    source::{Source, first_target, parse_tree},
+};
+use crate::{
+    Address, Facts, Names,
+    analyze::dependencies::{PG_CLASS, PG_TYPE},
+    catalog::aliases,
+    functions::own,
+    oids::oid_of,
+    parse::parsed::{name_of, not_yet, qualified, quoted},
+    runtime::Runtime,
+};
+
+/// What a stored text is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextKind {
+    /// An expression over a table's row.
+    Expression,
+    /// The same, assigned to the type with this oid and modifier: DEFAULT, GENERATED, USING.
+    Assignment(u32, i32),
+    /// A condition over VALUE, which has the type with this oid.
+    DomainCheck(u32),
+    /// What stands behind PARTITION BY.
+    PartitionKey,
+    /// CREATE INDEX.
+    Index,
+}
+
+impl TextKind {
+    /// What makes a statement of such a text.
+    fn prefix(self) -> &'static str {
+        match self {
+            TextKind::PartitionKey => "CREATE TABLE t () PARTITION BY ",
+            TextKind::Index => "",
+            _ => "SELECT ",
+        }
+    }
+
+    /// That statement, and its expressions. A key that is a column counts as an expression.
+    fn parse(self, text: &str) -> Result<(String, Vec<Node>)> {
+        let statement = format!("{}{text}", self.prefix());
+        let key = |key: &Node| {
+            let (name, expression, location) = match key {
+                Node::IndexElem(key) => (&key.name, &key.expr, key.location),
+                Node::PartitionElem(key) => (&key.name, &key.expr, key.location),
+                other => return Some(other.clone()),
+            };
+            let column =
+                |name| Node::ColumnRef(Box::new(ColumnRef { fields: vec![Some(Node::String(name))], location }));
+            name.clone().map(column).or_else(|| expression.clone())
+        };
+        let parts = match parse_tree(&statement)? {
+            Node::IndexStmt(index) => [index.indexParams, index.indexIncludingParams, vec![index.whereClause]].concat(),
+            Node::CreateStmt(table) => table.partspec.map(|spec| spec.partParams).unwrap_or_default(),
+            select => vec![first_target(&select).cloned()],
+        };
+        Ok((statement, parts.iter().flatten().filter_map(key).collect()))
+    }
+
+    /// The names of the columns that such a text reads. None for a text that does not parse.
+    pub fn columns(self, text: &str) -> BTreeSet<String> {
+        let sites = Sites::of(&self.parse(text).unwrap_or_default().1);
+        sites.columns.iter().map(|column| name_of(&column.fields).1).collect()
+    }
+}
+
+/// The names of the columns that an expression reads.
+pub fn columns_of(expression: &str) -> BTreeSet<String> {
+    TextKind::Expression.columns(expression)
+}
+
+/// The name of the function whose call the whole expression is.
+pub fn called_function(expression: &str) -> Option<String> {
+    let call = TextKind::Expression.parse(expression).ok()?.1.pop()?;
+    let is_call = match &call {
+        Node::A_Expr(operation) => operation.kind == rupg_sql::nodes::A_Expr_Kind::AEXPR_NULLIF,
+        other => matches!(other, Node::FuncCall(_) | Node::CoalesceExpr(_) | Node::MinMaxExpr(_)),
+    };
+    is_call.then(|| rupg_analyze::figure_colname(Some(&call)))
+}
+
+/// Two bound expressions differ at most in spaces, parentheses and the case of their words.
+pub fn same_expression(one: &str, other: &str) -> bool {
+    let tree = |text: &str| TextKind::Expression.parse(text).ok().and_then(|(_, mut all)| all.pop());
+    let same_trees = || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other));
+    one == other || (aliases::ids(one) == aliases::ids(other) && same_trees())
+}
+
+/// A query stands in the expression.
+pub fn has_subquery(expression: &str) -> bool {
+    Sites::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
+}
+
+/// A bound expression uses a sequence, the catalog, or more of its session than the user, the time and the formats.
+pub fn needs_session(expression: &str) -> bool {
+    const SEQUENCES: [&str; 4] = ["nextval", "currval", "setval", "lastval"];
+    const FACTS: [&str; 5] =
+        ["current_schema", "current_schemas", "current_catalog", "current_database", "pg_backend_pid"];
+    let (statement, expressions) = TextKind::Expression.parse(expression).unwrap_or_default();
+    let (sites, Ok(source)) = (Sites::of(&expressions), Source::new(&statement)) else { return false };
+    let calls = sites.calls.iter().chain(&sites.keywords).filter_map(|location| source.at(*location));
+    let mut names = calls.map(|first| source.word(source.name_end(first)));
+    names.any(|name| SEQUENCES.contains(&name) || FACTS.contains(&name) || own::is_sessions(name))
+}
+
+/// An expression that reads the column `new` in the place of `old`.
+pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
+    let (statement, expressions) = TextKind::Expression.parse(expression)?;
+    let mut source = Source::new(&statement)?;
+    for column in Sites::of(&expressions).columns {
+        if let Some(at) = source.at(column.location).filter(|at| source.word(*at) == old) {
+            source.replace(at, at, &quoted(new));
+        }
+    }
+    Ok(source.finish().split_off(TextKind::Expression.prefix().len()))
+}
+
+impl Names {
+    /// These names with the alias schemas of a text.
+    pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, Names>> {
+        let mut names = Cow::Borrowed(self);
+        if !aliases::ids(text).is_empty() {
+            names.to_mut().add_aliases(text)?;
+        }
+        Ok(names)
+    }
+
+    /// The FROM clause that gives VALUE this type.
+    pub(super) fn domain_scope(&self, base: u32) -> String {
+        format!(
+            "FROM (SELECT NULL::{} AS value) own",
+            self.name_at(Address::new(PG_TYPE, base), &[]).unwrap_or_default()
+        )
+    }
+
+    fn rewrite_text(
+        &self,
+        table: Option<u32>,
+        (kind, text): (TextKind, &str),
+        facts: &Facts,
+        new: &Names,
+    ) -> Result<Rewrite> {
+        let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
+        let ((statement, mut expressions), catalog) = (kind.parse(text)?, names.catalog());
+        let sites = Sites::of(&expressions);
+        let table = table.and_then(|id| catalog.relation(oid_of(id)));
+        let table = table.and_then(|table| full_name(catalog, table.namespace, &table.name));
+        let mut from = table.map_or_else(String::new, |table| format!("FROM ONLY {table}"));
+        match kind {
+            TextKind::DomainCheck(base) => from = names.domain_scope(base),
+            TextKind::Assignment(oid, type_mod) => {
+                expressions.iter_mut().for_each(|own| *own = assigned(own, Some(&type_name(oid, type_mod))));
+            }
+            _ => {}
+        }
+        let runtime = Runtime::naming(&facts, &names);
+        let mut collector = Collector::new(&runtime, catalog);
+        let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
+        let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
+        rewriter.is_of_table = true;
+        let (mut bound, references) = rewriter.finish(&sites)?;
+        Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
+    }
+
+    /// Binds a text of the table with this id, or of a domain. These names and `facts` resolve the text, and `new` has the names to write.
+    ///
+    /// Errors are those of the analysis. 0A000 when no text has the same meaning.
+    pub fn bind_text(
+        &self,
+        table: Option<u32>,
+        (kind, text): (TextKind, &str),
+        facts: &Facts,
+        new: &Names,
+    ) -> Result<String> {
+        let rewrite = self.rewrite_text(table, (kind, text), facts, new)?;
+        let verified = |bound: String| {
+            let again = new.rewrite_text(table, (kind, &bound), &Facts::without_path(), new).ok()?;
+            (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
+        };
+        // The rewriter cannot tell equally named fields of two types apart, and does not expand `(row).*`.
+        let deparsed = || {
+            let stored = node::write(rewrite.trees.first()?).ok()?;
+            let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
+            let shown = names.shown_expression(&stored, table.map_or(0, oid_of), &[]).ok()?;
+            verified(aliases::with_markers_of(shown.plain, &rewrite.text))
+        };
+        verified(rewrite.text.clone()).or_else(deparsed).ok_or_else(|| {
+            not_yet("this use of a name in a stored expression").with_detail(format!("The expression is {text}."))
+        })
+    }
+
+    /// A bound text whose quoted literals say their types, so that they keep them when a column gets another type.
+    ///
+    /// Strings stay bare if that type, `to`, is a string type too.
+    pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
+        let references = self.rewrite_text(Some(table), (kind, text), &Facts::without_path(), self)?.references;
+        let (statement, expressions) = kind.parse(text)?;
+        let (mut source, sites, catalog) = (Source::new(&statement)?, Sites::of(&expressions), self.catalog());
+        let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
+        for (location, type_oid) in references.literal_types {
+            let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
+            let name = own.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
+            let are_strings = [type_oid, to].iter().all(|own| matches!(*own, oid::TEXT | oid::VARCHAR));
+            let name = name.filter(|_| type_oid != oid::UNKNOWN && !are_strings);
+            let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
+            if let Some((at, name)) = at.zip(name) {
+                source.append(at, &format!("::{name} "));
+            }
+        }
+        Ok(source.finish()[kind.prefix().len()..].trim_end().to_owned())
+    }
+
+    /// The functions, operators, types and relations that a bound text of a table names. Built-in ones are among them.
+    pub fn references(&self, table: u32, text: (TextKind, &str)) -> Result<Vec<Address>> {
+        let all = self.rewrite_text(Some(table), text, &Facts::without_path(), self)?.references.addresses;
+        Ok(all.into_iter().filter(|address| address.class != PG_CLASS || address.oid != oid_of(table)).collect())
+    }
+}
+
+struct Rewrite {
+    text: String,
+    references: References,
+    trees: Vec<Expr>,
+}

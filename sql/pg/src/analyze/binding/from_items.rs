@@ -1,0 +1,127 @@
+//! Writes the aliases of FROM items, whose lists name columns by position, after their relations have gained, lost or renamed columns.
+
+use std::collections::BTreeSet;
+
+use rupg_sql::nodes::RangeVar;
+
+use super::{
+    range_table::{RangeItem, Slot},
+    rewrite::{RenameMode, Rewriter, relation_oid},
+    sites::Sites,
+};
+use crate::{ddl::policy::words, parse::parsed::quoted};
+
+/// A name has at most 63 bytes. This leaves room for a number.
+const MAX_STEM_BYTES: usize = 56;
+
+/// The names of an item's columns.
+fn column_names(item: &RangeItem) -> impl Iterator<Item = String> {
+    item.slots.iter().filter_map(|slot| if let Slot::Column(name, _) = slot { Some(name.clone()) } else { None })
+}
+
+impl Rewriter<'_> {
+    /// Rewrites the aliases of all tables, functions and joins in FROM.
+    pub(super) fn range_items(&mut self, sites: &Sites) {
+        let joins = std::mem::take(&mut self.references.joins);
+        let functions = std::mem::take(&mut self.references.range_functions);
+        // A new column must neither capture a name of the text nor take part in a NATURAL JOIN.
+        let tokens = (0..self.source.count()).map(|at| self.source.word(at).to_owned());
+        let mut taken = BTreeSet::from_iter(tokens.chain(joins.iter().flat_map(column_names)));
+        sites.from_tables.iter().for_each(|table| _ = self.table_item(table, &mut taken));
+        functions.iter().for_each(|(call, item)| _ = self.function_item(*call, item, &mut taken));
+        let mut found = BTreeSet::new();
+        joins.iter().for_each(|join| _ = self.join_item(join, &mut found));
+    }
+
+    fn table_item(&mut self, table: &RangeVar, taken: &mut BTreeSet<String>) -> Option<()> {
+        let (old, alias) = (self.old.relation(relation_oid(self.runtime, table)?)?, table.alias.as_deref());
+        let aliases = alias.map(|alias| words(&alias.colnames));
+        let mut listed = aliases.clone().unwrap_or_default().into_iter();
+        let columns = (1..i16::MAX)
+            .zip(&old.columns)
+            .map(|(number, own)| Slot::Column(listed.next().unwrap_or_else(|| own.name.clone()), (old.oid, number)));
+        let slots = Vec::from_iter(columns.chain([Slot::End(old.oid)]));
+        let name = alias.and_then(|alias| alias.aliasname.as_deref()).unwrap_or(old.name.as_str()).to_owned();
+        let first = self.source.at(table.location)?;
+        let last = self.source.name_end(first);
+        // `t *` and `ONLY (t)` end one token later.
+        let last = last + usize::from(self.source.is(last + 1, "*") || (!table.inh && self.source.is(first - 1, "(")));
+        let needs_name = self.mode == RenameMode::Aliases && self.new.catalog().relation(old.oid)?.name != old.name;
+        self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken)
+    }
+
+    /// `call` has the location and the oid of the item's first function.
+    fn function_item(&mut self, call: (usize, u32), item: &RangeItem, taken: &mut BTreeSet<String>) -> Option<()> {
+        let (source, first) = (&self.source, self.source.at(call.0)?);
+        let is_list = source.is(first.checked_sub(3)?, "rows") && source.is(first - 1, "(");
+        let last = source.closing(if is_list { first - 1 } else { source.name_end(first) + 1 })?;
+        let last = if source.is(last + 1, "with") && source.is(last + 2, "ordinality") { last + 2 } else { last };
+        let needs_name = self.new.catalog().function(call.1).is_some_and(|function| function.name != item.name);
+        self.alias(last, item, needs_name, taken)
+    }
+
+    /// A join has no location. Its alias is the first one with these names that is not among the tokens `found`.
+    fn join_item(&mut self, join: &RangeItem, found: &mut BTreeSet<usize>) -> Option<()> {
+        let (source, aliases) = (&self.source, join.aliases.as_ref().filter(|aliases| !aliases.is_empty())?);
+        let last = (0..source.count()).find(|last| {
+            let name = last + 1 + usize::from(source.is(last + 1, "as"));
+            source.is(*last, ")")
+                && source.word(name) == join.name
+                && source.closing(name + 1) == Some(name + 1 + 2 * aliases.len())
+                && aliases.iter().enumerate().all(|(at, alias)| source.word(name + 2 + 2 * at) == alias.as_str())
+                && found.insert(*last)
+        })?;
+        self.alias(last, join, false, &mut column_names(join).collect())
+    }
+
+    /// Writes the alias of the item that ends with token `last`, if that alias has to change.
+    fn alias(&mut self, last: usize, item: &RangeItem, needs_name: bool, taken: &mut BTreeSet<String>) -> Option<()> {
+        if self.mode == RenameMode::Aliases {
+            self.aliased_items.insert(item.name.clone());
+        }
+        let names = self.column_aliases(item, taken);
+        let list = Vec::from_iter(names.iter().map(|name| quoted(name))).join(", ");
+        let alias = if names.is_empty() { quoted(&item.name) } else { format!("{}({list})", quoted(&item.name)) };
+        match &item.aliases {
+            Some(old) if *old != names => {
+                let first = last + 1 + usize::from(self.source.is(last + 1, "as"));
+                let last = if old.is_empty() { first } else { self.source.closing(first + 1)? };
+                self.source.replace(first, last, &alias);
+            }
+            None if needs_name || !names.is_empty() => self.source.append(last, &format!(" AS {alias} ")),
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// The shortest list that gives the item's columns the names by which the text knows them. New columns get names that are not `taken`.
+    fn column_aliases(&self, item: &RangeItem, taken: &mut BTreeSet<String>) -> Vec<String> {
+        let (mut names, mut needed) = (Vec::new(), 0);
+        let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);
+        for slot in &item.slots {
+            match slot {
+                Slot::Column(name, origin) => {
+                    let (is_listed, new) = (listed.next().is_some(), self.new_column_name(*origin));
+                    names.extend((new != Some("")).then(|| name.clone()));
+                    if is_listed || (keeps_names && new.is_some()) {
+                        needed = names.len();
+                    }
+                }
+                Slot::End(relation) => {
+                    for name in self.added_columns(*relation) {
+                        let stem = &name[..name.floor_char_boundary(MAX_STEM_BYTES)];
+                        let numbered = (1..usize::MAX).map(|number| format!("{stem}_{number}"));
+                        let free =
+                            std::iter::once(name.to_owned()).chain(numbered).find(|own| taken.insert(own.clone()));
+                        if keeps_names && free.as_deref() != Some(name) {
+                            needed = names.len() + 1;
+                        }
+                        names.extend(free);
+                    }
+                }
+            }
+        }
+        names.truncate(needed);
+        names
+    }
+}

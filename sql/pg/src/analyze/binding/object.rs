@@ -1,0 +1,359 @@
+//! Binds the statements of views, types, functions, operators, triggers and rules.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use rupg_analyze::{Env, Params, SqlBody};
+use rupg_catalog::{Catalog, Function, FunctionBody, NewRule, PG_CONSTRAINT, PG_PROC, RangePart};
+use rupg_common::{Error, Result};
+use rupg_sql::nodes::{AlterTableType, ConstrType, DefElem, Node, ObjectType};
+
+use super::{
+    references::{Collector, Fingerprint, References, assigned, type_name},
+    rewrite::{RenameMode, Rewriter, full_name, relation_oid, type_oid},
+    sites::Sites,
+    source::{Source, parse_tree},
+};
+use crate::{
+    Address, Facts, Names, Object, ObjectKind,
+    catalog::aliases,
+    compat::view_writes::with_writable_views,
+    oids,
+    oids::{INLINE_CODE, PG_CATALOG, object_of, table_of},
+    parse::parsed::{parse, qualified, quoted},
+    runtime::Runtime,
+};
+
+/// An object whose statements need no search path.
+#[derive(Clone, Debug)]
+pub struct BoundObject {
+    /// The object, with all that its statements name.
+    pub object: Object,
+    /// CREATE, later changes, and comments.
+    pub statements: Vec<String>,
+    /// What the statements name. A table's column has its place among the visible columns, from 1.
+    pub references: BTreeSet<Address>,
+    /// What the statements mean.
+    pub fingerprint: Fingerprint,
+}
+
+/// BEGIN ATOMIC … END of a CREATE FUNCTION; `None` for another body.
+pub fn standard_body(statement: &str) -> Option<&str> {
+    let source = Source::new(statement).ok()?;
+    let first = (0..source.count()).find(|at| source.is(*at, "begin") && source.is(at + 1, "atomic"))?;
+    Some(source.slice(first, source.count() - 1))
+}
+
+/// The statement with `SELECT * FROM t` for each `TABLE t`, whose columns have no location.
+fn without_table_commands(text: &str) -> Result<String> {
+    let mut source = Source::new(text)?;
+    for table in Sites::of([&parse_tree(text)?]).from_tables {
+        let name = source.at(table.location).unwrap_or(0);
+        let before = (0..name).rfind(|at| !source.is(*at, "only") && !source.is(*at, "("));
+        if let Some(keyword) = before.filter(|at| source.is(*at, "table")) {
+            source.replace(keyword, keyword, "SELECT * FROM");
+        }
+    }
+    Ok(source.finish())
+}
+
+impl Names {
+    /// The oids of a view and of the relations that it reads at any depth, each with the view whose owner reads it; `None` for the user.
+    pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
+        let (statement, facts) = (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, Facts::default());
+        let query = rupg_analyze::analyze(&statement, &Runtime::naming(&facts, self), &Params::default())?;
+        Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
+    }
+
+    /// Binds the statements of object `id`. These names and each statement's facts resolve it, and `new` has the object and the names to write.
+    ///
+    /// The object's own name is written into its statements, and those that have renamed it are left out.
+    pub fn bind_object(
+        &self,
+        id: u32,
+        statements: &[(&str, &Facts)],
+        new: &Names,
+        mode: RenameMode,
+    ) -> Result<BoundObject> {
+        let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
+        let (mut texts, mut references, mut fingerprint) = (Vec::new(), BTreeSet::new(), Fingerprint::default());
+        if object.kind == ObjectKind::Operator {
+            texts = new.operators_of(id)?;
+        }
+        for (text, facts) in statements.iter().filter(|_| object.kind != ObjectKind::Operator) {
+            let (old, facts) = (self.with_aliases(text)?, Facts::clone(facts).with_markers(text));
+            let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Runtime::naming(&facts, &old)));
+            let corrected = parsed.transpose()?.flatten();
+            let text = &without_table_commands(corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text()))?;
+            let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
+            if !binder.is_implied() {
+                let (text, found) = binder.bind(mode).map_err(|error| error.with_position(None))?;
+                texts.push(text);
+                references.extend(found.addresses);
+                fingerprint.extend(found.fingerprint);
+            }
+        }
+        references.retain(|used| object_of(used.oid) != Some(id));
+        let marked = texts.iter().flat_map(|text| aliases::ids(text)).filter(|used| new.object(*used).is_some());
+        for used in references.iter().filter_map(|used| object_of(used.oid)).chain(marked) {
+            object.objects.extend(Some(used).filter(|used| !object.objects.contains(used)));
+        }
+        for used in references.iter().filter(|used| used.class != PG_CONSTRAINT).filter_map(|used| table_of(used.oid)) {
+            object.tables.extend(Some(used).filter(|used| !object.tables.contains(used)));
+        }
+        texts.extend(new.comment_statements(id));
+        Ok(BoundObject { object, statements: texts, references, fingerprint })
+    }
+}
+
+/// Binds one statement of an object.
+struct Binder<'a> {
+    id: u32,
+    object: &'a Object,
+    old: &'a Names,
+    new: &'a Names,
+    facts: &'a Facts,
+    text: &'a str,
+    tree: Node,
+}
+
+impl Binder<'_> {
+    /// The multirange of a range type. It and the constructors keep the names of the type's creation.
+    fn multirange(&self) -> Option<u32> {
+        let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
+        own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
+    }
+
+    fn belongs_to_table(&self) -> bool {
+        matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
+    }
+
+    /// The other statements, or the catalog's comments, will say what this statement says.
+    fn is_implied(&self) -> bool {
+        let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
+        let renames = match &self.tree {
+            Node::CommentStmt(_) => return true,
+            Node::RenameStmt(rename) => !parts.contains(&rename.renameType),
+            other => matches!(other, Node::AlterObjectSchemaStmt(_)),
+        };
+        renames && !self.belongs_to_table() && self.multirange().is_none()
+    }
+
+    fn bind(&self, mode: RenameMode) -> Result<(String, References)> {
+        let own_name = self.own_name();
+        let references = self.references()?;
+        let runtime = Runtime::naming(self.facts, self.old);
+        let mut rewriter = Rewriter::new(Source::new(self.text)?, references, &runtime, [self.old, self.new]);
+        rewriter.mode = mode;
+        match &self.tree {
+            Node::RenameStmt(rename) if self.belongs_to_table() => {
+                rename.relation.iter().for_each(|table| _ = rewriter.relation(table));
+            }
+            Node::AlterTableStmt(alter) if self.belongs_to_table() => {
+                alter.relation.iter().for_each(|table| _ = rewriter.relation(table));
+            }
+            Node::CreateTrigStmt(_) => _ = self.trigger_function(&mut rewriter.source),
+            Node::RuleStmt(_) => rewriter.is_rule = true,
+            _ => _ = self.subject(&mut rewriter, &own_name),
+        }
+        let options = match &self.tree {
+            Node::DefineStmt(aggregate) => &aggregate.definition[..],
+            Node::CreateRangeStmt(range) => &range.params[..],
+            _ => &[],
+        };
+        for option in options.iter().flatten() {
+            if let Node::DefElem(option) = option {
+                self.option(&mut rewriter, option);
+            }
+        }
+        rewriter.finish(&Sites::of([&self.tree]))
+    }
+
+    /// ALTER FUNCTION needs the types of the arguments, because overloads may follow.
+    fn own_name(&self) -> String {
+        let function = self.new.oid_of_object(self.id).filter(|_| matches!(self.tree, Node::AlterFunctionStmt(_)));
+        let signature = function.and_then(|oid| self.new.name_at(Address::new(PG_PROC, oid), &[]));
+        signature.unwrap_or_else(|| qualified(&self.object.schema, &self.object.name))
+    }
+
+    /// Writes the object's own name. It has no location, and follows the keyword for the object's kind.
+    fn subject(&self, rewriter: &mut Rewriter<'_>, name: &str) -> Option<()> {
+        const KINDS: [&str; 8] = ["view", "table", "type", "domain", "function", "procedure", "routine", "aggregate"];
+        let source = &mut rewriter.source;
+        let mut first = 1 + (0..source.count()).find(|at| KINDS.iter().any(|kind| source.is(*at, kind)))?;
+        first += if source.is(first, "if") && source.is(first + 1, "exists") { 2 } else { 0 };
+        first += usize::from(source.is(first, "only"));
+        let mut last = source.name_end(first);
+        if self.multirange().is_some() {
+            let schema = self.old.object(self.id).map_or_else(|| self.object.schema.clone(), |old| old.schema);
+            let name = qualified(&schema, source.word(last));
+            return (first == last || source.is(first, "pg_temp")).then(|| source.replace(first, last, &name));
+        }
+        // The body may qualify an argument by the function's name.
+        for at in Vec::from_iter(rewriter.references.parameters.keys().filter_map(|location| source.at(*location))) {
+            if source.is(at + 1, ".") && source.word(at) == source.word(last) {
+                source.replace(at, at, &quoted(&self.object.name));
+            }
+        }
+        if matches!(self.tree, Node::AlterFunctionStmt(_)) {
+            last = source.closing(last + 1).unwrap_or(last);
+        }
+        source.replace(first, last, name);
+        Some(())
+    }
+
+    /// A function that is looked up by its exact argument types needs no alias schema.
+    fn exact_function(&self, source: &mut Source<'_>, first: usize, function: u32) -> Option<()> {
+        let (catalog, last) = (self.new.catalog(), source.name_end(first));
+        let function = catalog.function(function)?;
+        source.replace(first, last, &full_name(catalog, function.namespace, &function.name)?);
+        Some(())
+    }
+
+    fn trigger_function(&self, source: &mut Source<'_>) -> Option<()> {
+        let is_call =
+            |at: &usize| source.is(*at, "execute") && (source.is(at + 1, "function") || source.is(at + 1, "procedure"));
+        let first = 2 + (0..source.count()).rfind(is_call)?;
+        self.exact_function(source, first, self.new.catalog().trigger(self.new.oid_of_object(self.id)?)?.function)
+    }
+
+    /// An option of an aggregate or a range that names a type or a function.
+    fn option(&self, rewriter: &mut Rewriter<'_>, option: &DefElem) -> Option<()> {
+        let (catalog, first) = (self.new.catalog(), rewriter.source.at(option.location)? + 2);
+        let last = rewriter.source.name_end(first);
+        let aggregate = self.new.oid_of_object(self.id).and_then(|oid| catalog.aggregate(oid));
+        let by_name = |source: &Source<'_>| {
+            let used = self.new.dependencies(self.id).into_iter().map(|row| row.referenced.oid);
+            used.filter_map(|oid| self.old.catalog().function(oid))
+                .find(|own| own.name == source.word(last))
+                .map(|own| own.oid)
+        };
+        match (option.defname.as_deref()?, option.arg.as_ref()?) {
+            ("stype" | "stype1" | "mstype" | "basetype" | "subtype", Node::TypeName(name)) => rewriter.type_name(name),
+            ("multirange_type_name", _) if first == last => {
+                let row = catalog.type_by_oid(self.multirange()?)?;
+                full_name(catalog, row.namespace, &row.name).map(|name| rewriter.source.replace(first, last, &name))
+            }
+            ("sfunc" | "sfunc1", _) => rewriter.function(first, aggregate?.transfn),
+            ("finalfunc", _) => rewriter.function(first, aggregate?.finalfn),
+            ("combinefunc" | "serialfunc" | "deserialfunc" | "msfunc" | "minvfunc" | "mfinalfunc", _) => {
+                let function = by_name(&rewriter.source)?;
+                rewriter.function(first, function)
+            }
+            ("subtype_diff" | "canonical", _) => {
+                let function = by_name(&rewriter.source)?;
+                self.exact_function(&mut rewriter.source, first, function)
+            }
+            _ => None,
+        }
+    }
+
+    /// rupg analyses a rule or a function's body only from a catalog. Returns the old catalog with a copy that no name finds, and its oid.
+    fn with_copy(&self, runtime: &Runtime<'_>) -> Result<(Cow<'_, Catalog>, u32)> {
+        let mut catalog = Cow::Borrowed(&**self.old.catalog());
+        let (text, mut path) = (self.text.to_owned(), Env::search_path(runtime));
+        if !path.contains(&PG_CATALOG) {
+            path.insert(0, PG_CATALOG);
+        }
+        let (first, gone) = (oids::of_object(INLINE_CODE).start + 1, || Error::internal("a bound object has gone"));
+        let oid = match &self.tree {
+            Node::RuleStmt(_) => {
+                let own =
+                    self.new.catalog().rules().find(|rule| object_of(rule.oid) == Some(self.id)).ok_or_else(gone)?;
+                let (relation, event, instead, qualified) = (own.relation, own.event, own.instead, own.qualified);
+                let copy = NewRule { name: own.name.clone(), relation, event, instead, qualified, text, path };
+                catalog.to_mut().set_next_oid(first);
+                catalog.to_mut().create_rule(copy, true, &[], &[])?
+            }
+            Node::CreateFunctionStmt(create) if create.sql_body.is_some() => {
+                let own = self.new.oid_of_object(self.id).and_then(|oid| self.new.catalog().function(oid));
+                let (name, body) =
+                    (crate::parse::parsed::name_of(&create.funcname).1, Some(FunctionBody { text, path }));
+                catalog.to_mut().set_next_oid(first);
+                catalog
+                    .to_mut()
+                    .create_function(Function { name, namespace: 0, body, ..own.ok_or_else(gone)?.clone() }, &[])?
+            }
+            _ => 0,
+        };
+        Ok((catalog, oid))
+    }
+
+    fn references(&self) -> Result<References> {
+        let (catalog, copy) = self.with_copy(&Runtime::naming(self.facts, self.old))?;
+        match self.references_in(&catalog, copy) {
+            Err(_) if copy != 0 => self.references_in(&with_writable_views(&catalog)?, copy),
+            result => result,
+        }
+    }
+
+    fn references_in(&self, catalog: &Catalog, copy: u32) -> Result<References> {
+        let runtime = Runtime::naming(self.facts, self.old);
+        let mut collector = Collector::new(&runtime, catalog);
+        let (expressions, from) = self.expressions(&runtime).unwrap_or_default();
+        collector.expressions(expressions, &from)?;
+        match &self.tree {
+            Node::ViewStmt(view) if let Some(query) = &view.query => {
+                let query = rupg_analyze::analyze(query, &collector, &Params::default())?;
+                collector.query(&query, &[]);
+            }
+            Node::RuleStmt(_) => {
+                let tree = rupg_analyze::rule_tree(&collector, copy)?.unwrap_or_default();
+                tree.qual.iter().for_each(|condition| collector.expression(condition, &[&tree.base]));
+                tree.actions.iter().for_each(|action| collector.query(action, &[&tree.base]));
+            }
+            Node::CreateFunctionStmt(_) if copy != 0 => match rupg_analyze::function_sqlbody(&collector, copy)? {
+                Some(SqlBody::Return(value)) => collector.expression(&value, &[]),
+                Some(SqlBody::Atomic(queries)) => queries.iter().for_each(|query| collector.query(query, &[])),
+                None => {}
+            },
+            _ => {}
+        }
+        Ok(collector.finish())
+    }
+
+    /// The statement's expressions outside of queries, and the FROM clause that gives them their row.
+    fn expressions(&self, runtime: &Runtime<'_>) -> Option<(Vec<Node>, String)> {
+        let catalog = self.old.catalog();
+        Some(match &self.tree {
+            Node::CreateTrigStmt(trigger) => {
+                let table = catalog.relation(relation_oid(runtime, trigger.relation.as_deref()?)?)?;
+                let table = full_name(catalog, table.namespace, &table.name)?;
+                (vec![trigger.whenClause.clone()?], format!("FROM ONLY {table} AS old, ONLY {table} AS new"))
+            }
+            Node::CreateFunctionStmt(function) => {
+                let defaults = function.parameters.iter().flatten().filter_map(|parameter| match parameter {
+                    Node::FunctionParameter(own) => Some(assigned(own.defexpr.as_ref()?, own.argType.as_deref())),
+                    _ => None,
+                });
+                (defaults.collect(), String::new())
+            }
+            Node::CreateDomainStmt(domain) => {
+                let base = domain.typeName.as_deref()?;
+                let clauses = domain.constraints.iter().flatten().filter_map(|clause| match clause {
+                    Node::Constraint(own) => Some(assigned(
+                        own.raw_expr.as_ref()?,
+                        (own.contype == ConstrType::CONSTR_DEFAULT).then_some(base),
+                    )),
+                    _ => None,
+                });
+                (clauses.collect(), self.old.domain_scope(type_oid(runtime, base.clone())?))
+            }
+            Node::AlterTableStmt(alter) => {
+                let view = catalog.relation(self.old.oid_of_object(self.id)?)?;
+                let defaults = alter.cmds.iter().flatten().filter_map(|command| match command {
+                    Node::AlterTableCmd(own) if own.subtype == AlterTableType::AT_ColumnDefault => {
+                        let column =
+                            view.columns.iter().find(|column| Some(column.name.as_str()) == own.name.as_deref());
+                        Some(assigned(
+                            own.def.as_ref()?,
+                            column.map(|column| type_name(column.ty, column.typmod)).as_ref(),
+                        ))
+                    }
+                    _ => None,
+                });
+                (defaults.collect(), String::new())
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,371 @@
+//! What the analyser makes of the names and the literals of a definition.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Params, Query, Var, Write, WriteKind};
+use rupg_catalog::{Catalog, PG_OPERATOR, PG_PROC, PG_TYPE};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{Node, ResTarget, TypeCast, TypeName};
+use rupg_types::{Value, oid};
+
+use super::{
+    range_table,
+    range_table::{ColumnName, Origin, RangeItem},
+    source::parse_tree,
+};
+use crate::{
+    Address,
+    compat::fifteen,
+    extensions::base_type,
+    oids::object_of,
+    parse::{json_subscripts, lists, walk::clauses},
+    runtime::Runtime,
+};
+
+/// What a definition means, apart from all names. Two texts with one fingerprint use the same objects, columns and constants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fingerprint {
+    nodes: Vec<Feature>,
+    /// Types and canonical texts of the literals that depend on a setting or on the catalog.
+    pub(super) constants: BTreeSet<(u32, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Feature {
+    Query { sort_keys: Vec<usize>, row_marks: usize },
+    Relation { oid: u32, only: bool },
+    Column { levels_up: usize, relation: usize, number: i16 },
+    Field(usize),
+    Function(u32),
+    OperatorObject(u32),
+}
+
+impl Fingerprint {
+    pub(super) fn extend(&mut self, other: Fingerprint) {
+        self.nodes.extend(other.nodes);
+        self.constants.extend(other.constants);
+    }
+}
+
+/// A literal whose input function is not immutable.
+pub(super) struct Literal {
+    pub location: usize,
+    pub text: String,
+    pub type_oid: u32,
+    pub value: Value,
+}
+
+/// A column that an expression reads.
+#[derive(Clone)]
+pub(super) struct ColumnUse {
+    pub location: usize,
+    /// The number is 0 for the whole row.
+    pub origin: Origin,
+    /// At least one name: that of the column's relation, and then those of the joins around it.
+    pub names: Vec<ColumnName>,
+    /// The column belongs to the table that its statement writes.
+    pub is_target: bool,
+}
+
+/// The references of one statement. Locations are bytes of its text.
+#[derive(Default)]
+pub(super) struct References {
+    /// Locations and oids of the called functions, built-in ones too.
+    pub functions: Vec<(usize, u32)>,
+    /// Locations and object ids of operators that are not built in.
+    pub operators: Vec<(Option<usize>, u32)>,
+    pub columns: Vec<ColumnUse>,
+    /// The fields that are read from row values, or assigned.
+    pub fields: BTreeSet<Origin>,
+    pub joins: Vec<RangeItem>,
+    /// The functions in FROM, each with the location and the oid of its first call.
+    pub range_functions: Vec<((usize, u32), RangeItem)>,
+    /// The number of each parameter, by its location.
+    pub parameters: BTreeMap<usize, usize>,
+    pub literals: Vec<Literal>,
+    /// The type of each quoted literal, by its location.
+    pub literal_types: BTreeMap<usize, u32>,
+    /// Some value is a text that ignores case.
+    pub has_caseless_text: bool,
+    /// All that the statement depends on, built-in objects too.
+    pub addresses: BTreeSet<Address>,
+    pub fingerprint: Fingerprint,
+}
+
+/// An environment for the analyser that collects references.
+pub(super) struct Collector<'a> {
+    runtime: &'a Runtime<'a>,
+    catalog: &'a Catalog,
+    literals: RefCell<Vec<Literal>>,
+    literal_types: RefCell<BTreeMap<usize, u32>>,
+    found: References,
+}
+
+impl Env for Collector<'_> {
+    fn search_path(&self) -> Vec<u32> {
+        Env::search_path(self.runtime)
+    }
+    fn namespace(&self, name: &str) -> Option<u32> {
+        Env::namespace(self.runtime, name)
+    }
+    fn database(&self) -> String {
+        Env::database(self.runtime)
+    }
+    fn catalog(&self) -> Option<&Catalog> {
+        Some(self.catalog)
+    }
+    fn input(&self, type_oid: u32, text: &str, type_mod: i32) -> Result<Value> {
+        Env::input(self.runtime, type_oid, text, type_mod)
+    }
+    fn input_at(&self, type_oid: u32, text: &str, type_mod: i32, location: Option<usize>) -> Result<Value> {
+        let value = self.input(type_oid, text, type_mod)?;
+        self.literal_types.borrow_mut().extend(location.map(|location| (location, type_oid)));
+        let input = builtin::type_by_oid(type_oid).and_then(|row| builtin::proc_by_oid(row.input));
+        if let Some(location) = location.filter(|_| input.is_some_and(|function| function.volatile != b'i')) {
+            self.literals.borrow_mut().push(Literal {
+                location,
+                text: text.to_owned(),
+                type_oid,
+                value: value.clone(),
+            });
+        }
+        Ok(value)
+    }
+}
+
+/// An expression that is assigned to a type. Only literals and rows take their type from that.
+pub(super) fn assigned(expression: &Node, to: Option<&TypeName>) -> Node {
+    let is_untyped = match expression {
+        Node::A_Const(constant) => matches!(constant.val, Some(Node::String(_))),
+        other => matches!(other, Node::RowExpr(_)),
+    };
+    let cast = |to: &TypeName| {
+        let cast = TypeCast { arg: Some(expression.clone()), typeName: Some(Box::new(to.clone())), location: -1 };
+        Node::TypeCast(Box::new(cast))
+    };
+    to.filter(|_| is_untyped).map_or_else(|| expression.clone(), cast)
+}
+
+/// The name of the type with this oid and modifier.
+pub(super) fn type_name(type_oid: u32, type_mod: i32) -> TypeName {
+    TypeName { typeOid: type_oid, typemod: type_mod, location: -1, ..TypeName::default() }
+}
+
+impl<'a> Collector<'a> {
+    pub(super) fn new(runtime: &'a Runtime<'a>, catalog: &'a Catalog) -> Self {
+        Collector {
+            runtime,
+            catalog,
+            literals: RefCell::default(),
+            literal_types: RefCell::default(),
+            found: References::default(),
+        }
+    }
+
+    pub(super) fn finish(self) -> References {
+        References {
+            literals: self.literals.into_inner(),
+            literal_types: self.literal_types.into_inner(),
+            ..self.found
+        }
+    }
+
+    /// Analyses expressions over the rows of a FROM clause, which may be empty. Returns their trees.
+    pub(super) fn expressions(&mut self, expressions: Vec<Node>, from: &str) -> Result<Vec<Expr>> {
+        if expressions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut statement = parse_tree(&format!("SELECT {from}"))?;
+        if let Node::SelectStmt(select) = &mut statement {
+            let target = |val| Some(Node::ResTarget(Box::new(ResTarget { val: Some(val), ..ResTarget::default() })));
+            select.targetList = expressions.into_iter().map(target).collect();
+        }
+        lists::spell_out(&mut statement);
+        let query = loop {
+            let query = rupg_analyze::analyze(&statement, &*self, &Params::default());
+            match query.as_ref().err().and_then(json_subscripts::refused) {
+                Some(place) if json_subscripts::spell_out(&mut statement, place) => {}
+                _ => break query.map_err(fifteen::worded)?,
+            }
+        };
+        query.targets.iter().for_each(|target| self.expression(&target.expr, &[&query]));
+        Ok(query.targets.into_iter().map(|target| target.expr).collect())
+    }
+
+    /// Collects from a query, without the queries of the views that it reads. `outer` has the nearest query first.
+    pub(super) fn query(&mut self, query: &Query, outer: &[&Query]) {
+        let Some(write) = &query.write else { return self.level(query, &query.ctes, outer) };
+        let rows = without_checks(query, write);
+        self.level(rows, if rows.ctes.is_empty() { &query.ctes } else { &rows.ctes }, outer);
+        self.assignments(rows, write);
+        for clause in clauses(query).map(|clause| without_checks(clause, write)) {
+            let levels = [&[clause], outer].concat();
+            clause.exprs().into_iter().filter(|expr| is_written(expr)).for_each(|expr| self.expression(expr, &levels));
+        }
+    }
+
+    /// Collects from one level of a query.
+    fn level(&mut self, query: &Query, ctes: &[rupg_analyze::Cte], outer: &[&Query]) {
+        let levels = [&[query], outer].concat();
+        let sort_keys = query.sort.iter().chain(&query.group).chain(&query.distinct).map(|key| key.target).collect();
+        self.feature(Feature::Query { sort_keys, row_marks: query.row_marks.len() });
+        for relation in query.relations.iter().filter(|relation| relation.cte.is_none()) {
+            match &relation.subquery {
+                Some(inner) if relation.oid == 0 => self.query(inner, &levels),
+                _ => self.feature(Feature::Relation { oid: relation.oid, only: relation.only }),
+            }
+            if let Some(function) = relation.function.as_ref().filter(|function| !function.coldefs.contains(&true))
+                && let Some((Expr { kind: ExprKind::Func(call), location: Some(location), .. }, _)) =
+                    function.calls.first()
+            {
+                let slots = range_table::relation_slots(self.catalog, relation);
+                let item = RangeItem { name: relation.name.clone(), aliases: relation.alias.clone(), slots };
+                self.found.range_functions.push(((*location, call.oid), item));
+            }
+        }
+        for join in range_table::joins(query) {
+            let (name, aliases) = (join.alias.clone().unwrap_or_default(), Some(join.aliases.clone()));
+            self.found.joins.push(RangeItem {
+                name,
+                aliases,
+                slots: range_table::join_slots(self.catalog, query, join),
+            });
+        }
+        ctes.iter().for_each(|cte| self.query(&cte.query, &levels));
+        // The analyser fills the row of a write with defaults and old values.
+        let exprs = query.exprs().into_iter().enumerate();
+        let written = exprs.filter(|(at, expr)| *at >= query.targets.len() || is_written(expr));
+        written.for_each(|(_, expr)| self.expression(expr, &levels));
+    }
+
+    fn assignments(&mut self, query: &Query, write: &Write) {
+        let given = (1..).zip(query.targets.iter().take(write.width)).filter(|(_, target)| is_written(&target.expr));
+        let given = given.map(|(number, _)| number).filter(|_| write.kind == WriteKind::Insert);
+        for column in given.chain(write.updated.iter().filter_map(|number| u32::try_from(*number).ok())) {
+            self.found.addresses.insert(Address { column, ..Address::relation(write.table) });
+        }
+        self.feature(Feature::Relation { oid: write.table, only: false });
+    }
+
+    fn feature(&mut self, feature: Feature) {
+        self.found.fingerprint.nodes.push(feature);
+    }
+
+    /// Collects from an expression of the first query of `levels`.
+    pub(super) fn expression(&mut self, expr: &Expr, levels: &[&Query]) {
+        self.found.has_caseless_text |= base_type::below(expr.ty).is_some_and(|(_, base)| base.is_text);
+        match &expr.kind {
+            ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
+                self.operator(expr, (Some(*operator), *oid), args);
+            }
+            ExprKind::ScalarArrayOp { func: function, args, .. }
+            | ExprKind::NullIf { equal: function, args }
+            | ExprKind::Distinct { equal: function, args, .. } => self.operator(expr, (None, *function), args),
+            ExprKind::Func(Func { oid, form: FuncForm::Call | FuncForm::SqlSyntax, .. }) => self.call(expr, *oid),
+            ExprKind::Agg(call) => self.call(expr, call.oid),
+            ExprKind::Window(call) => self.call(expr, call.oid),
+            ExprKind::Var(var) => self.column(expr, var, levels),
+            ExprKind::Param(number) => self.found.parameters.extend(expr.location.map(|location| (location, *number))),
+            ExprKind::FieldSelect(row, field) => self.field(row.ty, *field),
+            ExprKind::FieldStore(store) => store.fields.iter().for_each(|(field, _)| self.field(expr.ty, *field)),
+            ExprKind::SubLink(link) => self.query(&link.query, levels),
+            ExprKind::Const(value) => {
+                self.found.addresses.insert(match (value, expr.ty) {
+                    (Value::Oid(named), oid::REGCLASS) => Address::relation(*named),
+                    (Value::Oid(named), oid::REGTYPE) => Address::new(PG_TYPE, *named),
+                    (Value::Oid(named), oid::REGPROC | oid::REGPROCEDURE) => Address::new(PG_PROC, *named),
+                    _ => Address::new(PG_TYPE, expr.ty),
+                });
+            }
+            _ => {}
+        }
+        if let (Some(query), false) = (levels.first(), matches!(expr.kind, ExprKind::Var(_))) {
+            // A merged column of USING may be COALESCE or a cast.
+            self.column_use(expr, query, (0, 1), Vec::new());
+        }
+        expr.children().into_iter().for_each(|child| self.expression(child, levels));
+    }
+
+    /// `index` counts the attributes that are not dropped.
+    fn field(&mut self, row_type: u32, index: usize) {
+        let row = range_table::relation_of_type(self.catalog, row_type);
+        let origin = row.and_then(|row| {
+            let (number, _) = (1..i16::MAX).zip(&row.columns).filter(|(_, column)| !column.dropped).nth(index)?;
+            Some((row.oid, number))
+        });
+        self.feature(Feature::Field(origin.map_or(index, |(_, number)| usize::from(number.unsigned_abs()))));
+        self.found.fields.extend(origin);
+    }
+
+    fn call(&mut self, expr: &Expr, function: u32) {
+        self.found.functions.extend(expr.location.map(|location| (location, function)));
+        self.found.addresses.insert(Address::new(PG_PROC, function));
+        self.feature(Feature::Function(function));
+    }
+
+    /// Of IN, NULLIF and IS DISTINCT FROM the tree has only the operator's function.
+    fn operator(&mut self, expr: &Expr, (operator, function): (Option<u32>, u32), operands: &[Expr]) {
+        self.feature(Feature::Function(function));
+        let catalog = self.catalog;
+        let by_function = || catalog.operators().filter(|row| row.code == function).map(|row| row.oid).collect();
+        let operators: Vec<u32> = operator.map_or_else(by_function, |operator| vec![operator]);
+        let of_users = operators.iter().filter(|operator| catalog.operator(**operator).is_some());
+        self.found.addresses.extend(of_users.map(|operator| Address::new(PG_OPERATOR, *operator)));
+        // The comparisons of an extension's base type belong to that type.
+        let base = operands.first().map(|left| left.ty).filter(|left| base_type::exactly(*left).is_some());
+        let base = base.filter(|_| base_type::own_operator(function).is_some());
+        for id in BTreeSet::from_iter(operators.into_iter().chain(base).filter_map(object_of)) {
+            self.found.operators.push((expr.location, id));
+            self.feature(Feature::OperatorObject(id));
+        }
+    }
+
+    fn column(&mut self, expr: &Expr, var: &Var, levels: &[&Query]) {
+        let (catalog, levels_up, number) = (self.catalog, var.levels_up, var.attnum);
+        let found = levels.get(levels_up).and_then(|query| Some((*query, query.relations.get(var.relation)?)));
+        let Some((query, relation)) = found else {
+            return self.feature(Feature::Column { levels_up, relation: var.relation, number });
+        };
+        // RETURNING finds the columns of other tables behind those of its own.
+        if number > 0 && catalog.relation(relation.oid).is_some_and(|table| table.column(number).is_none()) {
+            return;
+        }
+        let origin = range_table::origin(catalog, relation, number);
+        // The other columns of a function, such as the ordinality, move when a row type grows.
+        let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
+        let position = match &relation.function {
+            Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),
+            _ => origin.1,
+        };
+        self.feature(Feature::Column { levels_up, relation: var.relation, number: position });
+        if let (Ok(column @ 1..), 1..) = (u32::try_from(origin.1), origin.0) {
+            self.found.addresses.insert(Address { column, ..Address::relation(origin.0) });
+        }
+        self.column_use(expr, query, origin, vec![range_table::own_name(relation, number)]);
+    }
+
+    fn column_use(&mut self, expr: &Expr, query: &Query, origin: Origin, mut names: Vec<ColumnName>) {
+        let Some(location) = expr.location else { return };
+        range_table::add_join_names(query, expr, &mut names);
+        if !names.is_empty() {
+            self.found.columns.push(ColumnUse { location, origin, names, is_target: false });
+        }
+    }
+}
+
+/// The rows of a write, without the outer query in which the analyser computes generated columns and checks.
+fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
+    match &query.relations[..] {
+        [rows] if rows.oid == 0 && rows.name == write.name => rows.subquery.as_deref().unwrap_or(query),
+        _ => query,
+    }
+}
+
+/// Some part of the expression stands in the statement's text.
+fn is_written(expr: &Expr) -> bool {
+    expr.find(0, &mut |part, _| part.location).is_some()
+}

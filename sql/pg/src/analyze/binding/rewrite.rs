@@ -1,0 +1,281 @@
+//! Writes the names and the constants of a definition so that they depend on no setting and on no later object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rupg_analyze::figure_colname;
+use rupg_catalog::{Catalog, PG_CONSTRAINT, PG_TYPE};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{Node, RangeVar, TypeName};
+use rupg_types::{Value, oid};
+
+use super::{references::References, sites::Sites, source::Source};
+use crate::{
+    Address, Facts, Names,
+    catalog::aliases,
+    oids::{INFORMATION_SCHEMA, PG_CATALOG, PUBLIC, object_of, table_of},
+    parse::parsed::{qualified, quoted},
+    runtime::Runtime,
+};
+
+/// A name with its schema. Members of `pg_catalog` need none.
+pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option<String> {
+    match namespace {
+        PG_CATALOG => None,
+        PUBLIC => Some(qualified("public", name)),
+        _ => Some(qualified(&catalog.schema(namespace)?.name, name)),
+    }
+}
+
+/// The oid of a relation.
+pub(super) fn relation_oid(runtime: &Runtime<'_>, name: &RangeVar) -> Option<u32> {
+    let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
+    rupg_analyze::relation_by_names(runtime, &parts).ok()?
+}
+
+/// The oid of a type.
+pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
+    rupg_analyze::param_types(&vec![Some(Node::TypeName(Box::new(name)))], runtime).ok()?.pop()
+}
+
+/// How a query takes the new names of the relations in its FROM clauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RenameMode {
+    /// Each reference gets the new name.
+    References,
+    /// The relation gets an alias with its old names, and the references stay.
+    Aliases,
+}
+
+/// Gives each row within a value the attributes that its type has in the `new` catalog. An added attribute is NULL.
+fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
+    let Some(row) = old.type_by_oid(of) else { return };
+    match (&row.domain, value) {
+        (Some(domain), value) => follow_attributes(domain.base, value, old, new),
+        (_, Value::Array(array)) => {
+            array.values.iter_mut().flatten().for_each(|element| follow_attributes(row.element, element, old, new));
+        }
+        (_, Value::Record(record)) => {
+            let Some((before, after)) = old.relation(row.relation).zip(new.relation(row.relation)) else { return };
+            let mut fields = std::mem::take(&mut record.types).into_iter().zip(std::mem::take(&mut record.values));
+            for (at, column) in after.columns.iter().enumerate() {
+                let kept = before.columns.get(at).filter(|column| !column.dropped).and_then(|_| fields.next());
+                let (of, mut field) = kept.unwrap_or((column.ty, Value::Null));
+                if !column.dropped {
+                    follow_attributes(of, &mut field, old, new);
+                    record.types.push(of);
+                    record.values.push(field);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Rewrites one text.
+pub(super) struct Rewriter<'a> {
+    pub source: Source<'a>,
+    pub references: References,
+    /// Resolves the names of the text.
+    pub runtime: &'a Runtime<'a>,
+    pub old: &'a Catalog,
+    /// Has the names to write.
+    pub new: &'a Names,
+    /// The text is an expression of one table, whose columns need no qualifier.
+    pub is_of_table: bool,
+    /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
+    pub is_rule: bool,
+    /// Old names that the text has lost. A result column may have been named after one.
+    pub lost_names: BTreeSet<String>,
+    pub mode: RenameMode,
+    /// The FROM items whose aliases keep their old names.
+    pub aliased_items: BTreeSet<String>,
+}
+
+impl<'a> Rewriter<'a> {
+    pub(super) fn new(
+        source: Source<'a>,
+        references: References,
+        runtime: &'a Runtime<'a>,
+        names: [&'a Names; 2],
+    ) -> Self {
+        let (old, new) = (&**names[0].catalog(), names[1]);
+        Rewriter {
+            source,
+            references,
+            runtime,
+            old,
+            new,
+            is_of_table: false,
+            is_rule: false,
+            lost_names: BTreeSet::new(),
+            mode: RenameMode::References,
+            aliased_items: BTreeSet::new(),
+        }
+    }
+
+    /// The bound text. Afterwards the thread has the types of the new catalog.
+    pub(super) fn finish(mut self, sites: &Sites) -> Result<(String, References)> {
+        sites.relations.iter().for_each(|name| _ = self.relation(name));
+        sites.types.iter().for_each(|name| _ = self.type_name(name));
+        sites.calls.iter().for_each(|location| _ = self.call(*location));
+        self.range_items(sites);
+        sites.columns.iter().for_each(|column| _ = self.column_ref(column.location, sites));
+        self.references.fields.clone().into_iter().for_each(|field| _ = self.field(field, sites));
+        sites.arbiters.iter().for_each(|(table, location)| _ = self.arbiter(table, *location));
+        sites.assignments.iter().for_each(|(table, location)| _ = self.assignment(table, *location));
+        self.operators(sites);
+        if self.references.has_caseless_text && !self.is_of_table {
+            sites.casts.iter().for_each(|(to, constant)| _ = self.text_cast(to, *constant));
+        }
+        self.literals()?;
+        sites.targets.iter().for_each(|(location, expression)| _ = self.result_name(*location, expression));
+        Ok((self.source.finish(), self.references))
+    }
+
+    /// Replaces the dotted name that begins at a token. `name` is the last part of the new one.
+    pub(super) fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
+        let last = self.source.name_end(first);
+        if self.source.word(last) != name {
+            self.lost_names.insert(self.source.word(last).to_owned());
+        }
+        self.source.replace(first, last, written);
+        Some(())
+    }
+
+    pub(super) fn relation(&mut self, name: &RangeVar) -> Option<()> {
+        let catalog = self.new.catalog();
+        let relation = catalog.relation(relation_oid(self.runtime, name)?)?;
+        self.references.addresses.insert(Address::relation(relation.oid));
+        let first = self.source.at(name.location)?;
+        let last = self.source.name_end(first);
+        self.source.replace(first, last, &full_name(catalog, relation.namespace, &relation.name)?);
+        Some(())
+    }
+
+    pub(super) fn type_name(&mut self, name: &TypeName) -> Option<()> {
+        let (catalog, first) = (self.new.catalog(), self.source.at(name.location)?);
+        let oid = type_oid(self.runtime, TypeName { arrayBounds: Vec::new(), ..name.clone() })?;
+        // The result type of RETURNS TABLE has the location of that keyword.
+        if self.source.is(first, "table") {
+            return None;
+        }
+        self.references.addresses.insert(Address::new(PG_TYPE, oid));
+        let row = catalog.type_by_oid(oid);
+        let written = row.and_then(|row| full_name(catalog, row.namespace, &row.name));
+        if !name.pct_type {
+            return self.rename(first, &row?.name, &written?);
+        }
+        let written = written.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(oid)?.name)))?;
+        let last = self.source.name_end(first) + 2;
+        self.source.replace(first, last, &written);
+        Some(())
+    }
+
+    /// The name of a function in its alias schema.
+    pub(super) fn function(&mut self, first: usize, function: u32) -> Option<()> {
+        let Some(id) = object_of(function) else {
+            let row = builtin::proc_by_oid(function).filter(|row| row.namespace == INFORMATION_SCHEMA)?;
+            return self.rename(first, row.name, &full_name(self.old, row.namespace, row.name)?);
+        };
+        let name = &self.new.catalog().function(function)?.name;
+        self.rename(first, name, &qualified(&aliases::schema(id), name))
+    }
+
+    /// The analyser keeps one of equal expressions in the select list, GROUP BY and ORDER BY. The others take after the most similar call.
+    fn call(&mut self, location: i32) -> Option<()> {
+        let (source, first) = (&self.source, self.source.at(location)?);
+        let last = source.name_end(first);
+        let whole = |first: usize| source.closing(source.name_end(first) + 1).map(|end| source.slice(first, end));
+        let is_named = |function: u32| builtin::proc_by_oid(function).is_some_and(|row| row.name == source.word(last));
+        let calls = self.references.functions.iter().filter(|(_, function)| is_named(*function));
+        let calls = Vec::from_iter(calls.filter_map(|(location, function)| Some((source.at(*location)?, *function))));
+        let own = calls.iter().find(|(at, _)| *at == first);
+        let equal = || calls.iter().find(|(at, _)| whole(*at) == whole(first));
+        if let Some((_, function)) = own.or_else(equal).or(calls.first()) {
+            return self.function(first, *function);
+        }
+        // A cast in the form of a call, or a function of ON CONFLICT's index.
+        let names = Vec::from_iter((first..=last).step_by(2).map(|at| Some(Node::String(source.word(at).into()))));
+        let candidates = Vec::from_iter(builtin::procs_named(source.word(last)).map(|row| row.oid));
+        self.type_name(&TypeName { names, typemod: -1, location, ..TypeName::default() }).or_else(|| {
+            let only = candidates.first().filter(|only| candidates.iter().all(|other| other == *only))?;
+            self.function(first, *only)
+        })
+    }
+
+    /// `OPERATOR(schema.name)` gets the alias schema. Any other operator gets a marker, because that form has another precedence.
+    fn operators(&mut self, sites: &Sites) {
+        let source = &mut self.source;
+        let uses =
+            self.references.operators.iter().map(|(location, id)| (location.and_then(|own| source.at(own)), *id));
+        let uses = Vec::from_iter(uses);
+        let explicit = Vec::from_iter(sites.operators.iter().filter_map(|location| source.at(*location)));
+        for first in explicit.iter().copied() {
+            let whole = |first: usize| source.slice(first, source.name_end(first + 2));
+            let equal = uses.iter().filter(|(at, _)| at.is_some_and(|at| whole(at) == whole(first)));
+            if let Some((_, id)) = equal.max_by_key(|(at, _)| *at == Some(first)) {
+                let schema_end = source.name_end(first + 2) - 2;
+                source.replace(first + 2, schema_end, &aliases::schema(*id));
+            }
+        }
+        for (at, id) in uses.iter().filter(|(at, _)| at.is_none_or(|at| !explicit.contains(&at))) {
+            let at = at.unwrap_or(source.count().saturating_sub(2));
+            source.append(at, &format!(" {}", aliases::marker(*id)));
+        }
+    }
+
+    /// Rewrites the name in the `ON CONSTRAINT name` at a location.
+    fn arbiter(&mut self, table: &RangeVar, location: i32) -> Option<()> {
+        let (table, at) = (relation_oid(self.runtime, table)?, self.source.at(location)? + 2);
+        let oid = self.old.constraints_of(table).find(|own| own.name == self.source.word(at))?.oid;
+        self.references.addresses.insert(Address::new(PG_CONSTRAINT, oid));
+        self.source.replace(at, at, &quoted(&self.new.catalog().constraint(oid)?.name));
+        Some(())
+    }
+
+    /// The textual form of [`mark_casts`](crate::extensions::base_type::mark_casts): rupg parses a stored query by itself.
+    fn text_cast(&mut self, to: &TypeName, constant: Option<i32>) -> Option<()> {
+        let source = &mut self.source;
+        let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;
+        let operand_end = name.checked_sub(2)?;
+        let is_simple = source.is(name - 1, "::") || constant.and_then(|own| source.at(own)) == Some(operand_end);
+        (is_simple && !source.is(name + 1, "::")).then(|| source.append(operand_end, "::text::varchar"))
+    }
+
+    fn literals(&mut self) -> Result<()> {
+        let (facts, mut texts) = (Facts::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
+        let runtime = Runtime::naming(&facts, self.new);
+        for literal in &self.references.literals {
+            // The analyser also reads the literals of the views that the text names.
+            let is_own = |at: &usize| self.source.is_string(*at) && self.source.word(*at) == literal.text;
+            let Some(at) = self.source.at(literal.location).filter(is_own) else { continue };
+            let mut value = literal.value.clone();
+            follow_attributes(literal.type_oid, &mut value, self.old, self.new.catalog());
+            let text = runtime.output(literal.type_oid, &value)?;
+            self.references.fingerprint.constants.insert((literal.type_oid, text.clone()));
+            texts.entry(at).or_default().insert(text);
+            if let (Value::Oid(named), oid::REGCLASS | oid::REGPROC | oid::REGPROCEDURE) =
+                (&literal.value, literal.type_oid)
+                && let Some(id) = table_of(*named).or(object_of(*named))
+            {
+                self.source.append(at, &format!(" {}", aliases::marker(id)));
+            }
+        }
+        // BETWEEN may read its left operand as two types. The longer text has the time and the zone.
+        for (at, text) in texts.iter().filter_map(|(at, all)| Some((*at, all.iter().max_by_key(|text| text.len())?))) {
+            if text != self.source.word(at) {
+                self.source.replace(at, at, &format!("'{}'", text.replace('\'', "''")));
+            }
+        }
+        Ok(())
+    }
+
+    /// A result column keeps its name when the function, type or column that it was named after gets another one.
+    fn result_name(&mut self, location: i32, expression: &Node) -> Option<()> {
+        let name = self.lost_names.get(&figure_colname(Some(expression)))?;
+        let last = self.source.expression_end(self.source.at(location)?, expression)?;
+        self.source.append(last, &format!(" AS {} ", quoted(name)));
+        Some(())
+    }
+}

@@ -1,0 +1,149 @@
+//! Whose privileges the statements of a rule need (manual, 41.5).
+//!
+//! ```text
+//!   INSERT INTO log SELECT new.a FROM (INSERT INTO t …) AS "*rule*"
+//!   └─ the owner of t ──────────────┘ └─ the user ────┘
+//! ```
+//!
+//! rupg lists the privileges of such a statement as the user's. The inner statement is analysed alone, and the rest is the owner's.
+
+use std::collections::BTreeSet;
+
+use rupg_analyze::{Params, PermInfo, Product, Query};
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, RangeSubselect, RangeVar, SelectStmt};
+
+use super::{rewrite::relation_oid, rules::BoundRules, source::parse_tree};
+use crate::{analyze::privileges::Authorship, compat::rule_rows, parse::parsed::not_yet, runtime::Runtime};
+
+/// The parts of INSERT, UPDATE or DELETE.
+struct WriteParts<'a> {
+    table: &'a RangeVar,
+    /// `pg_rewrite.ev_type`.
+    event: u8,
+    /// The bit of the command's privilege.
+    privilege: u32,
+    from: &'a [Option<Node>],
+    /// UPDATE or DELETE without WHERE. rupg leaves such a statement out of an action that reads neither OLD nor NEW.
+    is_unconditional: bool,
+}
+
+impl<'a> WriteParts<'a> {
+    fn of(statement: &'a Node) -> Option<Self> {
+        let (table, event, privilege, from, is_unconditional) = match statement {
+            Node::UpdateStmt(it) => (&it.relation, b'2', 4, &it.fromClause[..], it.whereClause.is_none()),
+            Node::DeleteStmt(it) => (&it.relation, b'4', 8, &it.usingClause[..], it.whereClause.is_none()),
+            Node::InsertStmt(it) => match &it.selectStmt {
+                Some(Node::SelectStmt(select)) => (&it.relation, b'3', 1, &select.fromClause[..], false),
+                _ => (&it.relation, b'3', 1, &[][..], false),
+            },
+            _ => return None,
+        };
+        Some(WriteParts { table: table.as_deref()?, event, privilege, from, is_unconditional })
+    }
+}
+
+/// The statement that has fired an action, if the action holds it.
+fn firing_statement(action: &Node) -> Option<&Node> {
+    let Some(Node::RangeSubselect(rows)) = WriteParts::of(action)?.from.first()? else { return None };
+    rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
+}
+
+/// The entries of `all` that `inner` lacks, as privileges of the owner of relation `owner`, or of the user for 0.
+fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
+    for perm in inner {
+        if let Some(at) = all.iter().position(|own| own == perm) {
+            all.remove(at);
+        }
+    }
+    all.iter_mut().filter(|perm| perm.check_as == 0 && !perm.invoker).for_each(|perm| perm.check_as = owner);
+    all
+}
+
+impl BoundRules<'_> {
+    /// Assigns the privileges of `query`, the analysed `product` of the user's statement `original`, to the roles that need them.
+    pub(crate) fn assign_privileges(
+        &self,
+        original: &Node,
+        product: &Product,
+        query: &mut Query,
+    ) -> Result<Authorship> {
+        let catalog = self.names.catalog();
+        if catalog.relations().any(|relation| relation.name == rule_rows::NAME) {
+            return Err(not_yet("a relation with the name *rule* beside rules"));
+        }
+        let parameters = Params { types: query.params.clone(), variable: true };
+        let chain = Vec::from_iter(std::iter::successors(Some(&product.stmt), |outer| firing_statement(outer)));
+        let mut rule_relations = Vec::from_iter(chain.iter().map(|statement| self.rule_relation(statement)));
+        let (mut outer, mut perms) = (std::mem::take(&mut query.perms), Vec::new());
+        // A statement also tests the conditions of its table's INSTEAD rules.
+        if let Some(rule) = self.rules_of(&product.stmt).into_iter().find(|rule| rule.instead && rule.qualified) {
+            let inner = self.privileges_of(&product.stmt, &parameters)?;
+            perms = difference(outer, &inner, rule.relation);
+            outer = inner;
+        }
+        for (at, owner) in rule_relations.iter().enumerate() {
+            let inner =
+                chain.get(at + 1).map(|inner| self.privileges_of(inner, &parameters)).transpose()?.unwrap_or_default();
+            let (count, own) = (outer.len(), difference(outer, &inner, *owner));
+            if own.len() + inner.len() != count {
+                return Err(not_yet("a statement that reads a table with the name of a WITH query of its rule"));
+            }
+            perms = [own, perms].concat();
+            outer = inner;
+        }
+        if rule_relations.last() != Some(&0) {
+            perms = [self.privileges_of(original, &parameters)?, self.of_omitted_actions(original)?, perms].concat();
+        }
+        query.perms = perms;
+        rule_relations.retain(|relation| *relation != 0);
+        let written = self.rules_of(&product.stmt).first().map(|rule| rule.relation);
+        let ends = self.relations.keys().copied().skip(1).chain([usize::MAX]);
+        let texts = self.relations.iter().zip(ends).map(|((start, relation), end)| (*relation, *start..end));
+        let conditions = texts.filter(|(relation, _)| Some(*relation) == written).collect();
+        Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
+    }
+
+    /// The relation of the rule whose text has this statement; 0 for the user's statement.
+    fn rule_relation(&self, statement: &Node) -> u32 {
+        let location = WriteParts::of(statement).and_then(|write| usize::try_from(write.table.location).ok());
+        self.relations.range(..=location.unwrap_or(0)).next_back().map_or(0, |(_, relation)| *relation)
+    }
+
+    /// The rules that a statement fires.
+    fn rules_of(&self, statement: &Node) -> Vec<&rupg_catalog::Rule> {
+        let runtime = Runtime::naming(&self.facts, &self.names);
+        let fired =
+            WriteParts::of(statement).and_then(|write| Some((relation_oid(&runtime, write.table)?, write.event)));
+        self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
+    }
+
+    /// The privileges of a write as the source of NEW and OLD.
+    fn privileges_of(&self, statement: &Node, parameters: &Params) -> Result<Vec<PermInfo>> {
+        let rows = RangeSubselect { lateral: false, subquery: Some(statement.clone()), alias: None };
+        let select = SelectStmt { fromClause: vec![Some(Node::RangeSubselect(Box::new(rows)))], ..Default::default() };
+        let select = Node::SelectStmt(Box::new(select));
+        Ok(self.analyse(|runtime| rupg_analyze::analyze(&select, runtime, parameters))?.perms)
+    }
+
+    /// The privileges of the unconditional actions that fire further rules. No product may hold those actions.
+    fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
+        let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
+        while let Some(rule) = next.pop() {
+            let (true, Node::RuleStmt(create)) = (seen.insert(rule.oid), parse_tree(&rule.text)?) else { continue };
+            for action in create.actions.iter().flatten() {
+                let Some(write) = WriteParts::of(action).filter(|write| write.is_unconditional) else { continue };
+                let fired = self.rules_of(action);
+                perms.extend(fired.first().map(|inner| PermInfo {
+                    relid: inner.relation,
+                    check_as: rule.relation,
+                    required: write.privilege,
+                    updated: BTreeSet::from([0]),
+                    ..PermInfo::default()
+                }));
+                next.extend(fired);
+            }
+        }
+        Ok(perms)
+    }
+}

@@ -1,0 +1,98 @@
+//! Keeps the actions of rules bound. rupg merges them into the client's statement, and analyses both under the session's search path.
+//!
+//! A bound rule names each user's function and operator by an alias schema. Any other that its text finds is hidden for another try.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rupg_analyze::{Product, Query};
+use rupg_catalog::{NewRule, Rule};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin::SessionType;
+use rupg_sql::nodes::Node;
+
+use super::references::Collector;
+use crate::{Facts, Names, catalog::aliases, oids::object_of, parse::parsed::not_yet, runtime::Runtime};
+
+/// The least location in a rule's text. The analyser also reads the texts of views and policies, whose locations stay below.
+const MIN_OFFSET: usize = 1 << 16;
+
+/// Rewrites and analyses one statement.
+pub(crate) struct BoundRules<'a> {
+    statement: &'a str,
+    /// The texts of their rules begin at `offset`, so that a location tells who wrote a name.
+    pub(super) names: Names,
+    pub(super) offset: usize,
+    pub(super) facts: Facts,
+    /// The relation of each rule, by the location at which the rule's text begins.
+    pub(super) relations: BTreeMap<usize, u32>,
+    /// The texts of all rules.
+    texts: String,
+}
+
+impl<'a> BoundRules<'a> {
+    pub(crate) fn new(statement: &'a str, names: &Names, facts: &Facts) -> Result<Self> {
+        let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
+        let (mut names, mut texts) = (names.clone(), String::new());
+        let mut relations = BTreeMap::new();
+        for rule in catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none()) {
+            let Rule { name, relation, event, instead, qualified, text, path, .. } = rule.clone();
+            let start = offset + texts.len();
+            relations.insert(start, relation);
+            texts.extend([text.as_str(), "\n"]);
+            let moved = NewRule { name, relation, event, instead, qualified, text: " ".repeat(start) + &text, path };
+            names.catalog_mut().create_rule(moved, true, &[], &[])?;
+        }
+        Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
+    }
+
+    /// The statements that run in place of this one; `None` if no rule applies.
+    pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<Product>>> {
+        rupg_analyze::query_rewrite(statement, &Runtime::naming(&self.facts, &self.names))
+    }
+
+    /// Analyses one of those statements.
+    pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
+        let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
+        loop {
+            let query = analyse(&Runtime::naming(&self.facts, &names));
+            let strangers = query.as_ref().map_or_else(|_| Ok(self.namesakes()), |query| self.strangers(query))?;
+            if strangers.is_subset(&hidden) {
+                return query;
+            }
+            hidden.extend(strangers);
+            let is_hidden = |oid: u32| object_of(oid).is_some_and(|id| hidden.contains(&id));
+            names.hide_until_changed(|known| match known {
+                SessionType::Function(row) => is_hidden(row.oid) && aliases::object_of(row.namespace).is_none(),
+                SessionType::Operator(row) => is_hidden(row.oid) && aliases::object_of(row.namespace).is_none(),
+                _ => false,
+            });
+        }
+    }
+
+    /// The objects that a rule's text has found, although no rule is bound to them.
+    fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
+        let runtime = Runtime::naming(&self.facts, &self.names);
+        let mut collector = Collector::new(&runtime, self.names.catalog());
+        collector.query(query, &[]);
+        let (found, bound) = (collector.finish(), aliases::ids(&self.texts));
+        let calls = found.functions.iter().filter_map(|(location, oid)| Some((*location, object_of(*oid)?)));
+        let uses = calls.chain(found.operators.iter().filter_map(|(location, id)| Some(((*location)?, *id))));
+        let (of_rules, others): (Vec<_>, Vec<_>) = uses.partition(|(location, _)| *location >= self.offset);
+        let strangers = BTreeSet::from_iter(of_rules.into_iter().map(|(_, id)| id).filter(|id| !bound.contains(id)));
+        match others.iter().any(|(_, id)| strangers.contains(id)) {
+            true => Err(not_yet("a statement that uses a later overload of a function or an operator of its rule")),
+            false => Ok(strangers),
+        }
+    }
+
+    /// The objects whose names only rules say. One of them may have made a call ambiguous, or given it another type.
+    fn namesakes(&self) -> BTreeSet<u32> {
+        let (catalog, [rules, statement]) =
+            (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
+        // Keywords such as IN and LIKE imply these operators.
+        let is_said = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
+        let functions = catalog.functions().map(|row| (row.oid, &row.name));
+        let all = functions.chain(catalog.operators().map(|row| (row.oid, &row.name)));
+        all.filter(|(_, name)| rules.contains(*name) && !is_said(name)).filter_map(|(oid, _)| object_of(oid)).collect()
+    }
+}

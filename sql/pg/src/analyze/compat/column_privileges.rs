@@ -1,0 +1,128 @@
+//! rupg wants INSERT on all columns where the column list is omitted, and no SELECT on the columns of EXCLUDED.
+
+use std::collections::BTreeSet;
+
+use rupg_analyze::{Env, Expr, ExprKind, MergeCommand, Params, Query, Write, WriteKind};
+use rupg_sql::nodes::Node;
+
+use crate::{
+    Names,
+    analyze::{binding::full_name, privileges},
+    parse::{
+        parsed::parse,
+        walk::{each_node, visit},
+    },
+    runtime::Runtime,
+};
+
+/// The bits of the privileges.
+const INSERT: u32 = 1;
+const SELECT: u32 = 2;
+
+/// The writes of a statement and of its WITH queries.
+fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
+    let all = query.ctes.iter().map(|cte| &*cte.query).chain([query]);
+    all.filter_map(|query| Some((query, query.write.as_ref()?)))
+}
+
+/// Takes the trailing columns that only get their defaults out of the privileges of a statement that would be refused.
+///
+/// The keyword DEFAULT needs the privilege, and only the parse tree `source` shows it.
+pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &Names, runtime: &Runtime<'_>) {
+    if query.perms.iter().all(|perm| perm.inserted.len() < 2)
+        || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())
+        || source.is_some_and(has_default_keyword)
+    {
+        return;
+    }
+    let mut perms = std::mem::take(&mut query.perms);
+    for perm in perms.iter_mut().filter(|perm| perm.required & INSERT != 0 && perm.check_as == 0 && !perm.invoker) {
+        if let Some(count) = given_columns(query, perm.relid, names, runtime) {
+            perm.inserted.retain(|number| usize::from(number.unsigned_abs()) <= count);
+        }
+    }
+    query.perms = perms;
+}
+
+fn has_default_keyword(statement: &Node) -> bool {
+    let mut found = false;
+    each_node(&mut statement.clone(), &mut |node| found |= matches!(node, Node::SetToDefault(_)));
+    found
+}
+
+/// The number of the last column of `table` that gets another value than its default.
+fn given_columns(query: &Query, table: u32, names: &Names, runtime: &Runtime<'_>) -> Option<usize> {
+    let relation = names.catalog().relation(table)?;
+    let name = full_name(names.catalog(), relation.namespace, &relation.name)?;
+    let parsed = parse(&format!("INSERT INTO {name} DEFAULT VALUES")).ok()?.pop()?;
+    let defaults = rupg_analyze::analyze(&parsed.node, runtime, &Params::default()).ok()?;
+    let mut rows: Vec<&Query> = Vec::new();
+    for (query, write) in writes(query).filter(|(_, write)| write.table == table) {
+        let clauses = write.merge.iter().flat_map(|merge| &merge.clauses);
+        rows.extend(clauses.filter(|clause| clause.command == MergeCommand::Insert).map(|clause| &*clause.query));
+        rows.extend((write.kind == WriteKind::Insert).then_some(query));
+    }
+    let default = |at: usize| new_value(&defaults, at, &relation.name);
+    let is_given = |at: &usize| rows.iter().any(|row| new_value(row, *at, &relation.name) != default(*at));
+    (0..relation.columns.len()).rfind(is_given).map(|at| at + 1)
+}
+
+/// Column `at` of a new row. Checks and generated columns are computed over a subquery with the table's name.
+fn new_value<'a>(row: &'a Query, at: usize, table: &str) -> Option<&'a Expr> {
+    let value = &row.targets.get(at)?.expr;
+    let ExprKind::Var(var) = &value.kind else { return Some(value) };
+    let wrapped = row.relations.get(var.relation).filter(|inner| inner.name == table && inner.alias.is_none());
+    match (wrapped.and_then(|inner| inner.subquery.as_deref()), usize::try_from(var.attnum - 1)) {
+        (Some(inner), Ok(at)) => new_value(inner, at, table),
+        _ => Some(value),
+    }
+}
+
+/// Adds SELECT on the columns that ON CONFLICT DO UPDATE reads from EXCLUDED.
+pub(crate) fn add_excluded(query: &mut Query, env: &dyn Env) {
+    let mut perms = std::mem::take(&mut query.perms);
+    for (_, write) in writes(query) {
+        let read = excluded_columns(write);
+        for perm in perms.iter_mut().filter(|perm| perm.required & INSERT != 0 && !read.is_empty()) {
+            if perm.relid == write.table {
+                perm.selected.extend(read.iter().copied());
+            } else if write.views > 0
+                && let Ok(Some(view)) = rupg_analyze::view_query(env, perm.relid)
+            {
+                let is_read =
+                    |number: &i16| base_column(&view, *number, write.table).is_some_and(|base| read.contains(&base));
+                perm.selected.extend((1i16..).take(view.targets.len()).filter(is_read));
+            }
+            perm.required |= if perm.selected.is_empty() { 0 } else { SELECT };
+        }
+    }
+    query.perms = perms;
+}
+
+/// The numbers of the table's columns that are read from EXCLUDED; 0 for the whole row.
+fn excluded_columns(write: &Write) -> BTreeSet<i16> {
+    let mut read = BTreeSet::new();
+    let Some(update) = write.on_conflict.as_ref().and_then(|clause| clause.update.as_deref()) else { return read };
+    visit(update, &mut |query| {
+        if query.relations.get(1).is_some_and(|second| second.name == "excluded" && second.oid == write.table) {
+            for expr in query.exprs() {
+                expr.find(0, &mut |expr, depth| {
+                    if let ExprKind::Var(var) = &expr.kind
+                        && (var.relation, var.levels_up) == (1, depth)
+                    {
+                        read.insert(var.attnum);
+                    }
+                    None::<()>
+                });
+            }
+        }
+    });
+    read
+}
+
+/// The number of the column of `table` that a column of an updatable view shows.
+fn base_column(view: &Query, number: i16, table: u32) -> Option<i16> {
+    let ExprKind::Var(var) = &view.targets.get(usize::try_from(number - 1).ok()?)?.expr.kind else { return None };
+    let relation = view.relations.get(var.relation)?;
+    if relation.oid == table { Some(var.attnum) } else { base_column(relation.subquery.as_deref()?, var.attnum, table) }
+}

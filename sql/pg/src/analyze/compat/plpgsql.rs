@@ -1,0 +1,204 @@
+//! Finds the SQL inside a PL/pgSQL body, and corrects it before rupg compiles the body. The stored function stays as it was written.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash, Hasher},
+    ops::Range,
+};
+
+use rupg_analyze::Env;
+use rupg_catalog::Function;
+use rupg_sql::nodes::Node;
+
+use crate::{
+    analyze::compat::{early_folding, empty_loops, row_assignment, utility_parameters},
+    compat::{
+        row_lists,
+        source::scope::{Columns, RowVariable, Scope},
+        text_casts,
+    },
+    parse::tokens::{Edits, Tokens},
+};
+
+/// The column name of an expression that computes the statement of EXECUTE. The row types of USING follow, 0 for other types.
+const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
+/// The same where the statement becomes a cursor: in FOR and OPEN.
+const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
+/// The column name of an expression of USING.
+pub(crate) const DYNAMIC_PARAMETER: &str = "parameter of EXECUTE";
+/// The size of [`PLAIN_BODIES`] at which it is emptied.
+const MAX_PLAIN_BODIES: usize = 4096;
+/// The tokens after which a statement of PL/pgSQL begins.
+pub(crate) const BEFORE_STATEMENT: [&str; 5] = [";", "begin", "then", "else", "loop"];
+
+thread_local! {
+    /// Hashes of bodies whose queries need no correction under any catalog. A body is compiled again for each catalog.
+    static PLAIN_BODIES: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+/// A statement or an expression of a body.
+struct Fragment {
+    tokens: Range<usize>,
+    /// Its source, with blanks in the place of PL/pgSQL's INTO clause.
+    text: String,
+    tree: Node,
+}
+
+/// The corrected body; `None` if it needs no correction. `trigger_row` is the type of NEW and OLD.
+pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env) -> Option<String> {
+    let mut edits = Edits::default();
+    text_casts::mark(&function.src, env, &mut edits);
+    let mut hasher = DefaultHasher::new();
+    (&function.src, function.oid).hash(&mut hasher);
+    if PLAIN_BODIES.with_borrow(|known| known.contains(&hasher.finish())) {
+        return edits.apply(&function.src);
+    }
+    let tokens = Tokens::new(&function.src);
+    let (mut fragments, records) = (fragments(&tokens), expanded_records(&tokens));
+    let types = if function.allargtypes.is_empty() { &function.argtypes } else { &function.allargtypes };
+    let mut scope = Scope::new(env, types);
+    function.argnames.iter().zip(types).for_each(|(name, of)| scope.declare(name, *of, true));
+    trigger_row.into_iter().for_each(|of| ["new", "old"].into_iter().for_each(|name| scope.declare(name, of, true)));
+    declare_variables(&tokens, &mut scope);
+    for name in &records {
+        let columns = record_columns(name, &tokens, &scope).unwrap_or_else(|| vec![None]);
+        scope.variables.push(RowVariable { name: name.clone(), columns, is_expandable: false });
+    }
+    fragments.retain_mut(|fragment| !records.is_empty() || crate::compat::source::has_candidates(&mut fragment.tree));
+    let has_candidates = !fragments.is_empty();
+    for Fragment { tokens: range, text, tree } in fragments {
+        edits.include(tokens.span(range).start, crate::compat::source::edits(&text, tree, scope.clone()));
+    }
+    early_folding::protect_patterns(&tokens, &mut edits);
+    empty_loops::fill(&tokens, &mut edits);
+    row_lists::spell_out(&tokens, &mut edits);
+    row_assignment::mark(&tokens, &scope, &mut edits);
+    mark_dynamic_statements(&tokens, &scope, &mut edits);
+    let edited = edits.apply(&function.src);
+    let edited = utility_parameters::with_probes(edited.as_ref().unwrap_or(&function.src)).or(edited);
+    if !has_candidates && edited.is_none() {
+        PLAIN_BODIES.with_borrow_mut(|known| {
+            if known.len() >= MAX_PLAIN_BODIES {
+                known.clear();
+            }
+            known.insert(hasher.finish());
+        });
+    }
+    edited
+}
+
+/// For the column that computes the statement of an EXECUTE: whether that becomes a cursor, and the known types of its parameters.
+pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
+    let types = name.strip_prefix(DYNAMIC_STATEMENT).or_else(|| name.strip_prefix(DYNAMIC_CURSOR))?;
+    Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
+}
+
+/// The corrected statement of an EXECUTE; `None` if it needs no correction.
+pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -> Option<String> {
+    let mut edits = crate::compat::source::script_edits(text, &Scope::new(env, parameters));
+    early_folding::protect_patterns(&Tokens::new(text), &mut edits);
+    edits.apply(text)
+}
+
+/// The outermost queries. A keyword only proposes where one begins; the grammar decides.
+fn fragments(tokens: &Tokens<'_>) -> Vec<Fragment> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while at < tokens.all.len() {
+        let is_statement = tokens.is(at, &["select", "with", "values", "insert", "update", "delete", "merge"]);
+        let is_expression = tokens.is(at.wrapping_sub(1), &["perform", "return", "next", ":="])
+            && !tokens.is(at, &["query", "next"])
+            || tokens.word(at.wrapping_sub(1)) == "=" && tokens.is(at.wrapping_sub(3), &BEFORE_STATEMENT);
+        let next = (is_statement || is_expression).then(|| fragment(tokens, at, is_statement)).flatten();
+        at = next.as_ref().map_or(0, |next| next.tokens.end).max(at + 1);
+        found.extend(next);
+    }
+    found
+}
+
+fn fragment(tokens: &Tokens<'_>, start: usize, is_statement: bool) -> Option<Fragment> {
+    let end = tokens.until(start, &["loop"]);
+    let span = tokens.span(start..end);
+    let mut text = tokens.text[span.clone()].to_owned();
+    let is_into = |at: &usize| tokens.is(*at, &["into"]) && !tokens.is(at - 1, &["insert", "merge"]);
+    if let Some(into) = (start + 1..end).find(is_into) {
+        let mut behind = into + 2 + usize::from(tokens.is(into + 1, &["strict"]));
+        while tokens.is(behind, &[",", "."]) {
+            behind += 2;
+        }
+        let clause = tokens.span(into..behind.min(end));
+        text.replace_range(clause.start - span.start..clause.end - span.start, &" ".repeat(clause.len()));
+    }
+    let tree = if is_statement {
+        let Node::RawStmt(raw) = rupg_sql::parse(&text).ok()?.0.pop()?? else { return None };
+        raw.stmt?
+    } else {
+        rupg_sql::parse_plpgsql_expr(&text).ok()?
+    };
+    Some(Fragment { tokens: start..end, text, tree })
+}
+
+/// Adds the variables of all DECLARE sections.
+fn declare_variables(tokens: &Tokens<'_>, scope: &mut Scope<'_>) {
+    for section in (0..tokens.all.len()).filter(|at| tokens.is(*at, &["declare"])) {
+        let mut at = section + 1;
+        while at < tokens.all.len() && !tokens.is(at, &["begin", "declare"]) {
+            let start = at + 1 + usize::from(tokens.is(at + 1, &["constant"]));
+            let end = tokens.until(start, &[":=", "=", "default", "not", "collate", "%"]);
+            if !tokens.is(end + 1, &["type"]) {
+                scope.declare_as(&tokens.name(at), &tokens.text[tokens.span(start..end)], true);
+            }
+            at = tokens.until(end, &[]) + 1;
+        }
+    }
+}
+
+/// The variables of type `record` that occur as `name.*`.
+fn expanded_records(tokens: &Tokens<'_>) -> Vec<String> {
+    let all = || 1..tokens.all.len();
+    let is_expanded = |name: &String| {
+        all().any(|at| tokens.word(at) == "." && tokens.word(at + 1) == "*" && tokens.name(at - 1) == *name)
+    };
+    let declarations = all().filter(|at| tokens.is(at + 1, &["record"]) && tokens.is(at - 1, &["declare", ";"]));
+    declarations.map(|at| tokens.name(at)).filter(is_expanded).collect()
+}
+
+/// The fields of a record variable, if it is only assigned rows such as NEW and OLD. PostgreSQL cannot expand the row of a query either.
+fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<Columns> {
+    let mut sources = Vec::new();
+    for at in (1..tokens.all.len()).filter(|at| tokens.word(at + 1) != "." && tokens.name(*at) == name) {
+        let sign = at + 1 + usize::from(tokens.is(at + 1, &["record"]));
+        if tokens.is(at - 1, &["into", "strict", "for", "foreach"]) {
+            return None;
+        } else if tokens.is(sign, &[":=", "=", "default"]) {
+            let row = scope.variable(&tokens.name(sign + 1)).filter(|_| tokens.word(sign + 2) == ";")?;
+            sources.push(row.columns.clone());
+        }
+    }
+    sources.pop().filter(|last| sources.iter().all(|other| other == last))
+}
+
+/// Gives a column name to the expression in a range of tokens, by which its plan is recognised.
+pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, name: &str, edits: &mut Edits) {
+    let alias = format!(" AS \"{name}\" ");
+    if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(expression.clone())])).is_ok() {
+        edits.append(tokens, expression.end - 1, alias);
+    }
+}
+
+/// Names the expressions of each EXECUTE, so that its statement can be corrected before rupg parses it.
+fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
+    let begins = |at: usize| tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"]);
+    for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && begins(at - 1)) {
+        let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();
+        let mut before = tokens.until(at, &["using", "loop"]);
+        while tokens.is(before, &["using", ","]) {
+            let end = tokens.until(before + 1, &[",", "into", "loop"]);
+            name_expression(tokens, before + 1..tokens.target_end(before + 1).min(end), DYNAMIC_PARAMETER, edits);
+            let of = scope.type_of(&tokens.name(before + 1)).filter(|_| end == before + 2);
+            name += &format!(" {}", of.filter(|of| rupg_analyze::types::is_complex(*of)).unwrap_or(0));
+            before = end;
+        }
+        name_expression(tokens, at + 1..tokens.target_end(at), &name, edits);
+    }
+}

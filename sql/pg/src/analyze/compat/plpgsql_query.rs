@@ -1,0 +1,194 @@
+//! rupg's interpreter parses by itself, and hands over only a query that it has folded for its own executor.
+//!
+//! That query has no wait policies, and the unread columns of its subqueries are NULL, even those that a window or another reader of a WITH
+//! query needs. It may also be older than the table locks. So the statement is taken from the call stack, and analysed again.
+
+use std::{cell::Cell, collections::BTreeMap};
+
+use rupg_analyze::{Env, ExprKind, Params, Query, Target, Variable, Variables};
+use rupg_common::{Error, Result, SqlState};
+use rupg_plpgsql::Spi;
+use rupg_sql::nodes::Node;
+
+use super::utility_parameters::reference;
+use crate::parse::{
+    parsed::parse,
+    walk::{each_node, visit},
+};
+use crate::{compat::source::scope::strings, parse::tokens::Tokens};
+
+/// Tells whether the interpreter may just have made a plan, which can have the address of an older one.
+///
+/// To make a plan, it asks once for the analyser's environment and twice for the session, and then for the catalog's generation.
+#[derive(Default)]
+pub(crate) struct PlanningDetector {
+    /// How often the session was asked for since the environment was.
+    session_requests: Cell<Option<u32>>,
+    has_planned: Cell<bool>,
+}
+
+impl PlanningDetector {
+    pub(crate) fn note_environment(&self) {
+        self.session_requests.set(Some(0));
+    }
+
+    pub(crate) fn note_session(&self) {
+        self.session_requests.update(|count| count.map(|count| count.saturating_add(1)));
+    }
+
+    pub(crate) fn note_generation(&self) {
+        self.has_planned.set(self.session_requests.take() >= Some(2) || self.has_planned.get());
+    }
+
+    /// Answers, and starts again. The plan of an EXECUTE has no generation.
+    pub(crate) fn take(&self) -> bool {
+        self.note_generation();
+        self.has_planned.take()
+    }
+}
+
+/// Folding may have taken from the query what the planner needs.
+pub(crate) fn needs_source(query: &Query) -> bool {
+    let mut needs = false;
+    visit(query, &mut |query| {
+        needs |= !query.row_marks.is_empty() || !query.grouping_sets.is_empty() || !query.barrier.is_empty();
+        needs |= !query.group.is_empty() || query.relations.iter().any(|relation| relation.subquery.is_some());
+    });
+    needs
+}
+
+/// The call stack. Its second line quotes the statement that the interpreter is running.
+pub(crate) fn call_stack(spi: &dyn Spi) -> Result<String> {
+    const RAISE_STACK: &str = "DECLARE s pg_catalog.text; BEGIN GET DIAGNOSTICS s = PG_CONTEXT; RAISE '%', s; END";
+    let raised = rupg_plpgsql::inline(spi, RAISE_STACK).err().ok_or_else(|| Error::internal("RAISE did not fail"))?;
+    if raised.state() == SqlState::RAISE_EXCEPTION { Ok(raised.message().to_owned()) } else { Err(raised) }
+}
+
+/// The running statement, expression or assignment.
+pub(crate) struct Source {
+    pub tree: Node,
+    /// The tree is the value of an assignment, which casts it to the type of its variable.
+    is_assigned: bool,
+    /// It is a statement by itself, and no part of FOR, PERFORM, EXECUTE or the like. So its rows can only go to INTO.
+    is_standalone: bool,
+}
+
+impl Source {
+    /// `folded` is the interpreter's query.
+    pub(crate) fn new(call_stack: &str, folded: &Query) -> Option<Self> {
+        let (head, quoted) = call_stack.split_once('"')?;
+        let kind = head.trim_end().rsplit(' ').next()?;
+        let parsed = |text: &str| match kind {
+            "statement" => Some(parse(text).ok()?.into_iter().next()?.node),
+            "expression" => rupg_sql::parse_plpgsql_expr(text).ok(),
+            _ => {
+                let tokens = Tokens::new(text);
+                match assigns_part(folded) {
+                    true => rupg_sql::parse_plpgsql_assign(text, if tokens.is(1, &["."]) { 2 } else { 1 }).ok(),
+                    false => rupg_sql::parse_plpgsql_expr(
+                        &text[tokens.span(tokens.until(0, &[":=", "="]) + 1..tokens.all.len())],
+                    )
+                    .ok(),
+                }
+            }
+        };
+        let mut ends = quoted.match_indices("\"\nPL/pgSQL function ");
+        let (tree, frames) = ends.find_map(|(end, _)| Some((parsed(&quoted[..end])?, &quoted[end..])))?;
+        let is_standalone = frames.lines().nth(1).is_some_and(|frame| frame.ends_with(" at SQL statement"));
+        Some(Source { tree, is_assigned: kind == "assignment", is_standalone })
+    }
+
+    /// The rows that SELECT INTO needs. The call stack does not show STRICT, so any STRICT in the function's `body` counts.
+    pub(crate) fn row_limit(&self, body: &str) -> Option<u64> {
+        let tokens = (self.is_standalone && matches!(self.tree, Node::SelectStmt(_))).then(|| Tokens::new(body))?;
+        let is_nested_code = |at: usize| tokens.is(at, &["do"]) && !tokens.is(at + 1, &["update", "nothing"]);
+        Some(1 + u64::from((0..tokens.all.len()).any(|at| tokens.is(at, &["strict"]) || is_nested_code(at))))
+    }
+
+    /// The names that may mean variables, by their locations.
+    fn names(&self) -> BTreeMap<i32, Vec<String>> {
+        let (mut names, mut parts) = (BTreeMap::new(), vec![self.tree.clone()]);
+        if let Node::PLAssignStmt(assignment) = &self.tree {
+            let target = assignment.name.as_deref().into_iter().chain(strings(&assignment.indirection));
+            names.insert(assignment.location, target.take(assignment.nnames as usize).map(str::to_owned).collect());
+            parts = assignment
+                .indirection
+                .iter()
+                .flatten()
+                .cloned()
+                .chain(assignment.val.clone().map(Node::SelectStmt))
+                .collect();
+        }
+        parts.iter_mut().for_each(|part| each_node(part, &mut |node| names.extend(reference(node))));
+        names
+    }
+}
+
+/// The variables of a statement, by the parts of their names.
+struct BoundVariables(BTreeMap<Vec<String>, (usize, u32, i32)>);
+
+impl Variables for BoundVariables {
+    fn column(&self, names: &[&str], _: Option<usize>) -> Result<Option<Variable>> {
+        let found = self.0.get(&Vec::from_iter(names.iter().map(|name| (*name).to_owned())));
+        Ok(found.map(|&(param, ty, typmod)| Variable { param, ty, typmod }))
+    }
+
+    fn param(&self, number: usize) -> Option<Variable> {
+        self.column(&[&format!("${number}")], None).ok()?
+    }
+}
+
+/// Analyses `source` with the variables of `folded`. `None` if the result's types differ; 42703 if folding has dropped a variable.
+pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> Result<Option<Query>> {
+    let (names, mut variables) = (source.names(), BTreeMap::new());
+    visit(folded, &mut |query| {
+        for expr in query.exprs() {
+            expr.find(0, &mut |expr, _| {
+                let ExprKind::Param(number) = expr.kind else { return None };
+                let name = names.get(&i32::try_from(expr.location?).ok()?)?;
+                let name = name.iter().filter(|part| *part != "*").cloned().collect();
+                variables.insert(name, (number, expr.ty, expr.typmod));
+                None::<()>
+            });
+        }
+    });
+    let (parameters, variables) = (Params { types: folded.params.clone(), variable: false }, BoundVariables(variables));
+    let types = result_types(folded);
+    let query = match (&source.tree, &types[..]) {
+        (Node::PLAssignStmt(_), _) => rupg_analyze::analyze_assign_part(&source.tree, env, &variables),
+        (tree, [variable]) if source.is_assigned => rupg_analyze::analyze_assign(tree, env, &variables, *variable, ""),
+        (tree, _) => rupg_analyze::analyze_with(tree, env, &parameters, &variables),
+    }?;
+    let is_same = result_types(&query).iter().map(|(of, _)| of).eq(types.iter().map(|(of, _)| of));
+    Ok(is_same.then_some(query))
+}
+
+/// Folding has removed the key of a window, or has left the readers of a WITH query with different columns.
+pub(crate) fn is_damaged(folded: &Query) -> bool {
+    let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
+    let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());
+    visit(folded, &mut |query| {
+        let mut keys = query.windows.iter().flat_map(|window| window.partition.iter().chain(&window.order));
+        is_damaged |= keys.any(|key| is_removed(&query.targets[key.target]));
+        for (cte, copy) in
+            query.relations.iter().filter_map(|relation| relation.cte.as_ref().zip(relation.subquery.as_ref()))
+        {
+            let removed = Vec::from_iter(copy.targets.iter().map(is_removed));
+            is_damaged |= *with_queries.entry(cte.name.clone()).or_insert_with(|| removed.clone()) != removed;
+        }
+    });
+    is_damaged
+}
+
+/// The query assigns an element or a field.
+fn assigns_part(query: &Query) -> bool {
+    let kind = query.targets.first().filter(|_| query.write.is_none()).map(|target| &target.expr.strip_implicit().kind);
+    matches!(kind, Some(ExprKind::FieldStore(_)))
+        || matches!(kind, Some(ExprKind::Subscript(part)) if part.assign.is_some())
+}
+
+fn result_types(query: &Query) -> Vec<(u32, i32)> {
+    let result = query.write.as_ref().map_or(Some(query), |write| write.returning.as_deref());
+    let targets = result.into_iter().flat_map(|query| &query.targets).filter(|target| !target.junk);
+    targets.map(|target| (target.expr.ty, target.expr.typmod)).collect()
+}

@@ -1,0 +1,179 @@
+//! The query of CREATE TABLE AS reads the variables and the parameters of its function. rupg hands over only the statement's text.
+//!
+//! So their values are written into that text. In PL/pgSQL a probe, which is analysed but never run, tells which names are variables.
+//!
+//! ```text
+//!   CREATE TABLE t AS SELECT n    →    WITH "…" AS (SELECT n) SELECT WHERE …; CREATE TABLE t AS SELECT n
+//!                                 →    CREATE TABLE t AS SELECT (CAST('1' AS integer)) AS n
+//! ```
+
+use std::collections::BTreeMap;
+
+use rupg_analyze::{Expr, ExprKind, Query, figure_colname};
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, ObjectType};
+use rupg_types::Value;
+
+use crate::{
+    Facts,
+    analyze::compat::plpgsql::BEFORE_STATEMENT,
+    catalog::types,
+    compat::source::scope::{is_star, strings},
+    parse::{
+        parsed::{parse, quoted},
+        tokens::{Edits, Tokens},
+        walk::{each_node, visit},
+    },
+    runtime::Runtime,
+};
+
+/// The name of the probe's WITH query.
+const PROBE: &str = "query of CREATE TABLE AS";
+
+/// The value of a variable or a parameter.
+#[derive(Clone)]
+pub(crate) struct Argument {
+    oid: u32,
+    type_mod: i32,
+    value: Value,
+}
+
+/// Arguments by the parts of the name that a statement has for them: `["$1"]`, `["new", "id"]`, `["new", "*"]`.
+pub(crate) type Arguments = BTreeMap<Vec<String>, Argument>;
+
+impl Argument {
+    pub(crate) fn new(expr: &Expr, value: &Value) -> Self {
+        Argument { oid: expr.ty, type_mod: expr.typmod, value: value.clone() }
+    }
+
+    /// The default output formats lose nothing, and are read alike under all settings.
+    fn constant(&self, runtime: &Runtime<'_>) -> Result<String> {
+        let text = runtime.shared_names()?.output(self.oid, &self.value, &Facts::without_path())?;
+        let literal = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
+        Ok(format!("(CAST({literal} AS {}))", types::shown_with(self.oid, self.type_mod, runtime)))
+    }
+}
+
+/// `$1`, `$2` and so on.
+pub(crate) fn numbered(values: Vec<Argument>) -> Arguments {
+    values.into_iter().enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
+}
+
+/// The SELECT of a text that is one CREATE TABLE AS.
+pub(crate) fn query_of(text: &str) -> Option<Node> {
+    let Node::CreateTableAsStmt(create) = parse(text).ok()?.pop()?.node else { return None };
+    let is_table = create.objtype == ObjectType::OBJECT_TABLE;
+    create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
+}
+
+/// The probe for a statement. It has one line if possible, and reads FOUND so that it can leave that variable as it is.
+pub(crate) fn probe(statement: &str) -> Option<String> {
+    let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
+    let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
+    let tail = count.saturating_sub(2 + usize::from(tokens.is(count - 2, &["no"])));
+    let end = if tokens.is(tail, &["with"]) && tokens.is(count - 1, &["data"]) { tail } else { count };
+    // The two tokens of `N'text'` must stay together.
+    let gap = |at: usize| if tokens.span(at..at + 1).end == tokens.span(at + 1..at + 2).start { "" } else { " " };
+    let line = |start: usize, end: usize| String::from_iter((start..end).flat_map(|at| [tokens.word(at), gap(at)]));
+    // A WITH query that writes must stay at the top level.
+    let main =
+        select.withClause.map(|_| tokens.until(start, &["select", "table", "values"])).filter(|main| *main < end);
+    let head = main.map_or_else(|| "WITH".to_owned(), |main| line(start, main) + ",");
+    let text = format!("{head} \"{PROBE}\" AS ({}) SELECT WHERE found IS NULL", line(main.unwrap_or(start), end));
+    parse(&text).is_ok().then_some(text)
+}
+
+/// A body with a probe before each CREATE TABLE AS; `None` without such a statement.
+pub(crate) fn with_probes(body: &str) -> Option<String> {
+    let (tokens, mut edits) = (Tokens::new(body), Edits::default());
+    for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["create"]) && tokens.is(at - 1, &BEFORE_STATEMENT)) {
+        let span = tokens.span(at..tokens.until(at, &[]));
+        if let Some(probe) = probe(&body[span.clone()]) {
+            edits.replace(span.start..span.start, probe + "; ");
+        }
+    }
+    edits.apply(body)
+}
+
+/// The row count with which a probe leaves FOUND as it is; `None` for another query.
+pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
+    let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
+    let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
+    Some(u64::from(found == Some(&Value::Bool(true))))
+}
+
+fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
+    let ExprKind::Param(number) = expr.kind else { return None };
+    parameters.get(number.checked_sub(1)?)
+}
+
+/// The location and the parts of a name that may mean an argument.
+pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
+    match node {
+        Node::ParamRef(it) => Some((it.location, vec![format!("${}", it.number)])),
+        Node::ColumnRef(it) => {
+            Some((it.location, strings(&it.fields).chain(is_star(node).then_some("*")).map(str::to_owned).collect()))
+        }
+        _ => None,
+    }
+}
+
+/// The names of `source` that have become parameters of its analysed `query`.
+pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
+    let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
+    each_node(&mut source, &mut |node| names.extend(reference(node)));
+    visit(query, &mut |query| {
+        for expr in query.exprs() {
+            expr.find(0, &mut |expr, _| {
+                let name = names.get(&i32::try_from(expr.location?).ok()?)?;
+                found.insert(name.clone(), Argument::new(expr, value_of(expr, parameters)?));
+                None::<()>
+            });
+        }
+    });
+    found
+}
+
+/// `text` with constants in the place of the arguments of `query`, which was parsed from it. Output columns keep their names.
+pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, runtime: &Runtime<'_>) -> Result<String> {
+    let (tokens, mut edits) = (Tokens::new(text), Edits::default());
+    let (mut references, mut targets, mut output_names) = (Vec::<(i32, Vec<String>)>::new(), Vec::new(), Vec::new());
+    each_node(&mut query, &mut |node| match &*node {
+        Node::ResTarget(target) if target.name.is_none() && !target.val.as_ref().is_some_and(is_star) => {
+            targets.push((target.location, figure_colname(target.val.as_ref())));
+        }
+        Node::SelectStmt(select) => output_names.append(&mut sorted_outputs(select)),
+        other => references.extend(reference(other)),
+    });
+    let mut replaced = Vec::new();
+    for (location, name) in references.into_iter().filter(|(location, _)| !output_names.contains(location)) {
+        let (Some(at), Some(argument), Some(last)) = (tokens.at(location), arguments.get(&name), name.last()) else {
+            continue;
+        };
+        // The argument of `row.field` may be the row.
+        let fields = rupg_analyze::row_type_fields(runtime, argument.oid).unwrap_or_default();
+        let selects = name.len() > 1 && (last == "*" || fields.iter().any(|field| field.0 == *last));
+        let length = 2 * (name.len() - usize::from(selects)) - 1;
+        edits.replace(tokens.span(at..at + length), argument.constant(runtime)?);
+        replaced.push(at);
+    }
+    for (location, name) in targets {
+        let Some(start) = tokens.at(location) else { continue };
+        let end = tokens.target_end(start);
+        if replaced.iter().any(|at| (start..end).contains(at)) {
+            edits.append(&tokens, end - 1, format!(" AS {} ", quoted(&name)));
+        }
+    }
+    Ok(edits.apply(text).unwrap_or_else(|| text.to_owned()))
+}
+
+/// The locations of the items of ORDER BY, GROUP BY and DISTINCT ON that name an output column by its alias.
+fn sorted_outputs(select: &rupg_sql::nodes::SelectStmt) -> Vec<i32> {
+    let is_output = |name: &str| {
+        let mut targets = select.targetList.iter().flatten();
+        select.larg.is_some() || targets.any(|it| matches!(it, Node::ResTarget(it) if it.name.as_deref() == Some(name)))
+    };
+    let keys = select.sortClause.iter().chain(&select.groupClause).chain(&select.distinctClause).flatten();
+    let names = keys.filter_map(|key| reference(if let Node::SortBy(item) = key { item.node.as_ref()? } else { key }));
+    names.filter(|(_, name)| name.len() == 1 && is_output(&name[0])).map(|(location, _)| location).collect()
+}

@@ -1,0 +1,223 @@
+//! Addresses and dependencies of the objects that users have made: the rows of `pg_depend` (manual, 53.18).
+
+use rupg_catalog::{Catalog, ObjRef, RelKind};
+pub use rupg_catalog::{
+    DepKind as DependencyKind, PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE,
+    PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TS_DICT, PG_TYPE,
+};
+use rupg_common::{Error, Result};
+use rupg_sql::nodes::{DropBehavior, Node, ObjectType};
+use rupg_types::{Value, oid};
+
+use crate::{
+    Facts, Names, Parsed, TableName,
+    ddl::access::Class,
+    oids,
+    oids::{PUBLIC, VIEWS, object_of},
+    parse::parsed::not_yet,
+};
+
+/// `pg_class.oid` of `pg_policy`.
+pub const PG_POLICY: u32 = 3256;
+
+/// Anything that can have a comment or a dependency, as PostgreSQL addresses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// The oid of the system table that has the object.
+    pub class: u32,
+    /// The object's oid.
+    pub oid: u32,
+    /// `attnum` of a column, 0 for the whole object.
+    pub column: u32,
+}
+
+impl Address {
+    /// A whole object.
+    pub fn new(class: u32, oid: u32) -> Self {
+        Address { class, oid, column: 0 }
+    }
+
+    /// A whole relation.
+    pub fn relation(oid: u32) -> Self {
+        Address::new(PG_CLASS, oid)
+    }
+
+    /// The relation of a column; any other address stays.
+    pub fn whole(self) -> Self {
+        Address { column: 0, ..self }
+    }
+
+    /// The address is `other`, or the relation of that column.
+    pub fn covers(self, other: Address) -> bool {
+        self == other || self == other.whole()
+    }
+
+    /// System columns count as the whole relation.
+    pub(crate) fn of(object: ObjRef) -> Self {
+        Address { class: object.class, oid: object.oid, column: object.sub.try_into().unwrap_or(0) }
+    }
+
+    fn inside(self) -> ObjRef {
+        ObjRef { class: self.class, oid: self.oid, sub: self.column as i32 }
+    }
+}
+
+/// A row of `pg_depend`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Dependency {
+    /// The object that needs the other one.
+    pub dependent: Address,
+    /// The object that is needed.
+    pub referenced: Address,
+    /// `deptype`.
+    pub kind: DependencyKind,
+}
+
+/// A DROP statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dropping {
+    /// The class and the names, if they are relations. [`Names::dropped_by`] finds other objects.
+    pub relations: Option<(Class, Vec<TableName>)>,
+    /// IF EXISTS.
+    pub if_exists: bool,
+    /// CASCADE.
+    pub cascade: bool,
+}
+
+impl Parsed {
+    /// `None` for any statement but DROP.
+    pub fn dropping(&self) -> Option<Dropping> {
+        let Node::DropStmt(drop) = &self.node else { return None };
+        let classes = [Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence];
+        let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);
+        let name =
+            |name: &Node| if let Node::List(parts) = name { Some(crate::parse::parsed::name_of(parts)) } else { None };
+        Some(Dropping {
+            relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
+            if_exists: drop.missing_ok,
+            cascade: drop.behavior == DropBehavior::DROP_CASCADE,
+        })
+    }
+}
+
+/// The objects of users that are no internal part of another object.
+fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address> {
+    let views = catalog.relations().filter(|relation| relation.kind == RelKind::View);
+    let all = (catalog.schemas().map(|row| (PG_NAMESPACE, row.oid)))
+        .chain(views.map(|row| (PG_CLASS, row.oid)))
+        .chain(catalog.types().map(|row| (PG_TYPE, row.oid)))
+        .chain(catalog.functions().map(|row| (PG_PROC, row.oid)))
+        .chain(catalog.operators().filter(|row| row.code != 0).map(|row| (PG_OPERATOR, row.oid)))
+        .chain(catalog.triggers().map(|row| (PG_TRIGGER, row.oid)))
+        .chain(catalog.rules().filter(|row| row.event != VIEWS).map(|row| (PG_REWRITE, row.oid)))
+        .chain(catalog.opclasses().map(|row| (PG_OPCLASS, row.oid)))
+        .chain(catalog.opfamilies().map(|row| (PG_OPFAMILY, row.oid)))
+        .chain(catalog.ts_dictionaries().map(|row| (PG_TS_DICT, row.oid)));
+    let is_part = |address: &Address| {
+        let mut rows = catalog.depends().iter();
+        rows.any(|row| row.kind == DependencyKind::Internal && row.object == address.inside())
+    };
+    let own = all.filter(|(_, oid)| object_of(*oid).is_some_and(&is_wanted));
+    own.map(|(class, oid)| Address::new(class, oid)).filter(|address| !is_part(address)).collect()
+}
+
+impl Names {
+    /// The addresses of the object with this id. An operator class has its family, and an operator may have its commutator.
+    pub fn addresses(&self, id: u32) -> Vec<Address> {
+        addresses(self.catalog(), |own| own == id)
+    }
+
+    /// The oid of the function behind an operator.
+    pub fn operator_function(&self, operator: u32) -> Option<u32> {
+        self.catalog().operator(operator).map(|row| row.code)
+    }
+
+    /// What the object with this id and its parts depend on. A table's column has its place among the visible columns, from 1.
+    pub fn dependencies(&self, id: u32) -> Vec<Dependency> {
+        let room = oids::of_object(id);
+        let rows = self.catalog().depends().iter().filter(|row| room.contains(&row.object.oid));
+        let dependency = |row: &rupg_catalog::Depend| Dependency {
+            dependent: Address::of(row.object),
+            referenced: Address::of(row.referenced),
+            kind: row.kind,
+        };
+        rows.map(dependency).collect()
+    }
+
+    /// The objects that a DROP names, and the notices of IF EXISTS. Errors are PostgreSQL's.
+    ///
+    /// The `rupg` crates export no such lookup. So each name is dropped from a copy, and the object that takes most with it was named.
+    pub fn dropped_by(&self, parsed: &Parsed, facts: &Facts) -> Result<(Vec<Address>, Vec<Error>)> {
+        let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
+        let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
+        for name in &drop.objects {
+            let (mut one, mut after) = (parsed.clone(), self.clone());
+            if let Node::DropStmt(one) = &mut one.node {
+                (one.objects, one.behavior) = (vec![name.clone()], DropBehavior::DROP_CASCADE);
+            }
+            let mut said = after.run(&one, facts)?;
+            let left = addresses(after.catalog(), |_| true);
+            let is_schema = drop.removeType == ObjectType::OBJECT_SCHEMA;
+            let gone = before.iter().filter(|old| !left.contains(old) && (old.class == PG_NAMESPACE) == is_schema);
+            let reach = |old: &&Address| self.catalog().deletions(&[old.inside()]).map_or(0, |all| all.len());
+            let public = after.catalog().schema_dropped(PUBLIC) && !self.catalog().schema_dropped(PUBLIC);
+            match gone.max_by_key(reach).copied().or(public.then(|| Address::new(PG_NAMESPACE, PUBLIC))) {
+                Some(address) => named.push(address),
+                None if said.iter().any(|notice| notice.message().ends_with("skipping")) => notices.append(&mut said),
+                None => return Err(not_yet("DROP of this built-in object")),
+            }
+        }
+        Ok((named, notices))
+    }
+
+    /// The names without an operator, an attribute of a composite type or a constraint of a domain.
+    pub fn without(&self, part: Address) -> Result<Names> {
+        let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
+        let gone =
+            catalog.deletions(&[part.inside()]).map_err(|_| Error::internal("a part cannot be dropped alone"))?;
+        catalog.remove(&gone)?;
+        names.set_catalog(catalog);
+        Ok(names)
+    }
+
+    /// The name of a relation, a type, a function or an operator, as a statement says it under this search path.
+    pub(crate) fn name_at(&self, address: Address, schemas: &[String]) -> Option<String> {
+        let aliases = [
+            (PG_CLASS, oid::REGCLASS),
+            (PG_TYPE, oid::REGTYPE),
+            (PG_PROC, oid::REGPROCEDURE),
+            (PG_OPERATOR, oid::REGOPERATOR),
+        ];
+        let (_, alias) = aliases.into_iter().find(|(class, _)| *class == address.class)?;
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        self.output(alias, &Value::Oid(address.oid), &facts).ok()?
+    }
+
+    /// An object or a part of one, as PostgreSQL's messages name it under this search path. `None` for an unknown address.
+    pub fn described(&self, address: Address, schemas: &[String]) -> Option<String> {
+        let (catalog, name) = (self.catalog(), || self.name_at(address, schemas));
+        let on = |relation: u32| self.described(Address::relation(relation), schemas);
+        Some(match address.class {
+            PG_CLASS if address.column != 0 => {
+                let column = catalog.relation(address.oid)?.column(address.column as i16)?;
+                format!("column {} of {}", column.name, on(address.oid)?)
+            }
+            PG_CLASS => match catalog.relation(address.oid)?.kind {
+                RelKind::View => format!("view {}", name()?),
+                RelKind::Composite => format!("composite type {}", name()?),
+                _ => format!("table {}", name()?),
+            },
+            PG_TYPE => format!("type {}", name()?),
+            PG_PROC => format!("function {}", name()?),
+            PG_OPERATOR => format!("operator {}", name()?),
+            PG_CONSTRAINT => format!("constraint {}", catalog.constraint(address.oid)?.name),
+            PG_TRIGGER => catalog
+                .trigger(address.oid)
+                .and_then(|own| Some(format!("trigger {} on {}", own.name, on(own.relation)?)))?,
+            PG_REWRITE => {
+                catalog.rule(address.oid).and_then(|own| Some(format!("rule {} on {}", own.name, on(own.relation)?)))?
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! The simplification of AND, OR and NOT. PURE.
+
+use rupg_analyze::{BoolOp, BoolTest, Expr, ExprKind, Func, FuncForm};
+use rupg_pgcatalog::builtin::{self, OperatorRow};
+use rupg_types::{Value, oid::BOOL};
+
+use super::{is_null, take};
+use crate::functions::own;
+
+/// `pg_proc.oid` of `booleq` and `boolne`.
+const EQUAL: u32 = 60;
+const NOT_EQUAL: u32 = 84;
+
+fn constant(value: bool) -> Expr {
+    Expr::new(ExprKind::Const(Value::Bool(value)), BOOL)
+}
+
+/// The operands of an AND or OR; any other expression is its only operand.
+fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
+    match expr.kind {
+        ExprKind::Bool(own, operands) if own == op => operands,
+        _ => vec![expr],
+    }
+}
+
+/// A flat AND or OR without needless constants.
+pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
+    let (decisive, mut kept, mut null) = (op == BoolOp::Or, Vec::new(), None);
+    for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
+        match operand.as_const().map(Value::as_bool) {
+            Some(Some(value)) if value == decisive => return operand,
+            Some(Some(_)) => {}
+            Some(None) => null = Some(operand),
+            None => kept.push(operand),
+        }
+    }
+    kept.extend(null);
+    if kept.len() > 1 {
+        Expr::new(ExprKind::Bool(op, kept), BOOL)
+    } else {
+        kept.pop().unwrap_or_else(|| constant(!decisive))
+    }
+}
+
+/// The negator of an operator that runs `function`. An operator whose function FlareDB has replaced keeps its NOT.
+fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow> {
+    builtin::operator_by_oid(operator.negator)
+        .filter(|row| operator.code == function && row.code != 0 && !own::is_replaced(row.code))
+}
+
+/// NOT of a folded expression, pushed down as far as possible (`negate_clause`).
+pub(super) fn negate(mut expr: Expr) -> Expr {
+    match &mut expr.kind {
+        ExprKind::Const(value) => *value = value.as_bool().map_or(Value::Null, |value| Value::Bool(!value)),
+        ExprKind::Bool(BoolOp::Not, operands) if operands.len() == 1 => return operands.remove(0),
+        ExprKind::Bool(op, operands) => {
+            let dual = if *op == BoolOp::And { BoolOp::Or } else { BoolOp::And };
+            return connect(dual, operands.drain(..).map(negate).collect());
+        }
+        ExprKind::Func(Func { oid, form: FuncForm::Operator(operator), .. })
+            if let Some(row) = builtin::operator_by_oid(*operator).and_then(|row| negator(row, *oid)) =>
+        {
+            (*oid, *operator) = (row.code, row.oid);
+        }
+        ExprKind::ScalarArrayOp { func, any, .. }
+            if let Some(row) =
+                builtin::operators().iter().find(|row| row.code == *func).and_then(|row| negator(row, *func)) =>
+        {
+            (*func, *any) = (row.code, !*any);
+        }
+        ExprKind::NullTest(operand, wants_null) if !rupg_func::is_row_type(operand.ty) => *wants_null = !*wants_null,
+        ExprKind::Distinct { not, .. } => *not = !*not,
+        ExprKind::BooleanTest(_, test) => {
+            use BoolTest::{IsFalse, IsNotFalse, IsNotTrue, IsNotUnknown, IsTrue, IsUnknown};
+            for (plain, negated) in [(IsTrue, IsNotTrue), (IsFalse, IsNotFalse), (IsUnknown, IsNotUnknown)] {
+                if *test == plain || *test == negated {
+                    *test = if *test == plain { negated } else { plain };
+                }
+            }
+        }
+        _ => return Expr::new(ExprKind::Bool(BoolOp::Not, vec![expr]), BOOL),
+    }
+    expr
+}
+
+/// `x = true` is `x`, and `x = false` is `NOT x`.
+pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
+    let (EQUAL | NOT_EQUAL, [left, right]) = (call.oid, &mut call.args[..]) else { return None };
+    let (known, other) = if left.as_const().is_some() { (left, right) } else { (right, left) };
+    Some(if known.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
+}
+
+/// `ROW(a, b) IS NULL` as a test of each field. Not with a row among the fields: its own test would look into it.
+pub(super) fn test_fields(row: &mut Expr, wants_null: bool) -> Option<Expr> {
+    let ExprKind::Row(fields, _) = &mut row.kind else { return None };
+    let test = |field: Expr| match field.as_const() {
+        Some(value) => constant(value.is_null() == wants_null),
+        None => Expr::new(ExprKind::NullTest(Box::new(field), wants_null), BOOL),
+    };
+    let is_flat = !fields.iter().any(|field| rupg_func::is_row_type(field.ty));
+    is_flat.then(|| connect(BoolOp::And, fields.drain(..).map(test).collect()))
+}
+
+/// A folded condition with false for NULL, and `a AND (b OR c)` for `(a AND b) OR (a AND c)`.
+pub(super) fn canonical(expr: Expr) -> Expr {
+    let expr = match expr.kind {
+        ExprKind::Bool(op @ (BoolOp::And | BoolOp::Or), operands) => {
+            connect(op, operands.into_iter().map(canonical).collect())
+        }
+        _ if is_null(&expr) => return constant(false),
+        _ => return expr,
+    };
+    let ExprKind::Bool(BoolOp::Or, arms) = expr.kind else { return expr };
+    let mut arms = Vec::from_iter(arms.into_iter().map(|arm| operands_of(BoolOp::And, arm)));
+    let mut shared = arms.iter().min_by_key(|arm| arm.len()).cloned().unwrap_or_default();
+    shared.retain(|part| arms.iter().all(|arm| arm.iter().any(|other| other.same(part))));
+    arms.iter_mut().for_each(|arm| arm.retain(|part| !shared.iter().any(|other| other.same(part))));
+    shared.push(connect(BoolOp::Or, arms.into_iter().map(|arm| connect(BoolOp::And, arm)).collect()));
+    connect(BoolOp::And, shared)
+}

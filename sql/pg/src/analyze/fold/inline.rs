@@ -1,0 +1,197 @@
+//! Replaces the call of a function in SQL by its body, under PostgreSQL's conditions (`inline_function`, `inline_set_returning_function`).
+//!
+//! A body that cannot be analysed is not inlined. The call then reports the error, if a row needs it.
+
+use std::sync::Arc;
+
+use rupg_analyze::{BoolOp, Expr, ExprKind, Func, FuncForm, Query, Relation, types::is_polymorphic};
+use rupg_catalog::Function;
+use rupg_common::Result;
+use rupg_types::oid;
+
+use super::{Folder, function_volatility, substitute, volatility};
+use crate::{analyze::sql_body::SqlBody, oids::SQL, parse::walk::visit, runtime::Runtime, tree, tree::Volatility};
+
+/// The cost of an argument that may be computed several times, in simple operators.
+const MAX_REPEATED_COST: f64 = 10.0;
+/// Bodies inside of bodies. Each level may multiply the size of the expression.
+const MAX_DEPTH: usize = 8;
+/// `pg_proc.oid` of `text || anynonarray`, `anynonarray || text` and `text || text`, and `pg_operator.oid` of the last.
+const TEXT_ANY_CONCAT: u32 = 2003;
+const ANY_TEXT_CONCAT: u32 = 2004;
+const TEXT_CONCAT: (u32, u32) = (1258, 654);
+
+/// The function of a call, if it is in SQL, runs with its caller's user and settings, and that user may call it.
+fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> {
+    crate::oids::object_of(call.oid)?;
+    runtime.shared_names().ok()?.catalog().function(call.oid).filter(|function| {
+        function.lang == SQL
+            && !function.secdef
+            && function.config.is_empty()
+            && runtime.authority().is_none_or(|user| user.check_execute(function.oid).is_ok())
+    })
+}
+
+/// The only statement of a function, if it is a query that reads no system table, locks no row, and may stand in a cached plan.
+fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
+    let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
+    // The defaults of polymorphic parameters get their types only at the call.
+    let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
+    if types.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
+        return None;
+    }
+    let body = SqlBody::new(function.oid, runtime)
+        .ok()
+        .filter(|body| body.script.statements.len() == 1 && body.script.planned(0))?;
+    let statement = body.analyse(0, &types, runtime).ok()?;
+    let is_plain = statement.writing_command().is_none() && !statement.locks_rows() && !body.has_time_literal.get();
+    (is_plain && Arc::ptr_eq(statement.names(), runtime.shared_names().ok()?)).then_some(statement.query)
+}
+
+fn contains(expr: &Expr, is_meant: impl Fn(&ExprKind) -> bool) -> bool {
+    expr.find(0, &mut |node, _| is_meant(&node.kind).then_some(())).is_some()
+}
+
+fn has_subplan(expr: &Expr) -> bool {
+    contains(expr, |kind| matches!(kind, ExprKind::SubLink(_) | ExprKind::SubColumn(_)))
+}
+
+/// The expression reads the operand of a CASE around it, which a CASE of the body would hide.
+fn reads_case_operand(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::CaseTest => true,
+        ExprKind::Case(case) if let Some(operand) = &case.arg => reads_case_operand(operand),
+        ExprKind::ArrayCoerce { arg, .. } => reads_case_operand(arg),
+        _ => expr.children().into_iter().any(reads_case_operand),
+    }
+}
+
+/// The expression is NULL whenever one of its parameters is.
+fn is_strict(expr: &Expr) -> bool {
+    !contains(expr, |kind| match kind {
+        ExprKind::Func(call) => tree::function(call.oid).is_none_or(|known| !known.strict),
+        ExprKind::Subscript(subscript) => subscript.assign.is_some(),
+        ExprKind::Const(_)
+        | ExprKind::Param(_)
+        | ExprKind::SqlValue(_)
+        | ExprKind::Relabel(..)
+        | ExprKind::CoerceViaIo(..)
+        | ExprKind::FieldSelect(..)
+        | ExprKind::Bool(BoolOp::Not, _) => false,
+        _ => true,
+    })
+}
+
+fn cost(expr: &Expr) -> f64 {
+    let own = match &expr.kind {
+        ExprKind::Func(call) => tree::function(call.oid).map_or(1.0, |known| known.cost),
+        ExprKind::Var(_) | ExprKind::Const(_) | ExprKind::Param(_) | ExprKind::Relabel(..) => 0.0,
+        _ => 1.0,
+    };
+    own + expr.children().into_iter().map(cost).sum::<f64>()
+}
+
+fn count_uses(expr: &Expr, parameter: usize) -> usize {
+    let inner = expr.children().into_iter().map(|operand| count_uses(operand, parameter));
+    usize::from(expr.kind == ExprKind::Param(parameter)) + inner.sum::<usize>()
+}
+
+/// Replaces the parameters in an expression that stands `depth` query levels below the arguments.
+fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
+    expr.each_mut(depth, &mut |node, depth| {
+        node.location = None;
+        let ExprKind::Param(number) = node.kind else { return false };
+        if let Some(mut argument) = arguments.get(number.wrapping_sub(1)).cloned() {
+            argument.raise(depth);
+            substitute(node, argument);
+        }
+        true
+    });
+}
+
+impl Folder<'_> {
+    /// Inlines a call whose arguments are folded.
+    pub(super) fn inline(&mut self, expr: &mut Expr) -> Result<()> {
+        let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
+        if matches!(call.oid, TEXT_ANY_CONCAT | ANY_TEXT_CONCAT)
+            && let Some(other) = call.args.get_mut(usize::from(call.oid == TEXT_ANY_CONCAT))
+            && other.ty < rupg_catalog::FIRST_NORMAL_OID
+            && let Some(cast) = rupg_analyze::explicit_cast(other.clone(), oid::TEXT)
+        {
+            *other = cast;
+            self.fold(other)?;
+            (call.oid, call.form) = (TEXT_CONCAT.0, FuncForm::Operator(TEXT_CONCAT.1));
+            return if self.is_computable(expr) { self.evaluate(expr) } else { Ok(()) };
+        }
+        let may_nest = self.inlining.len() < MAX_DEPTH && !self.inlining.contains(&call.oid);
+        let Some(function) = candidate(call, self.runtime).filter(|_| may_nest) else { return Ok(()) };
+        self.runtime.host().interrupted()?;
+        let Some(mut body) = self.scalar_body(function, &call.args, expr.ty) else { return Ok(()) };
+        put_arguments(&mut body, 0, &call.args);
+        self.inlining.push(function.oid);
+        self.fold(&mut body)
+            .map_err(|error| error.with_context(format!("SQL function \"{}\" during inlining", function.name)))?;
+        self.inlining.pop();
+        substitute(expr, body);
+        Ok(())
+    }
+
+    /// The body as an expression, if it behaves as the call does.
+    fn scalar_body(&self, function: &Function, arguments: &[Expr], result: u32) -> Option<Expr> {
+        let mut query = only_query(function, arguments, self.runtime).filter(tree::is_select_list)?;
+        let body = query.targets.pop().filter(|_| query.targets.is_empty())?.expr;
+        let fits = |(at, argument): (usize, &Expr)| match count_uses(&body, at + 1) {
+            _ if reads_case_operand(argument) || argument.first_set_call().is_some() => false,
+            0 => !function.strict,
+            1 => true,
+            _ => {
+                !has_subplan(argument)
+                    && cost(argument) <= MAX_REPEATED_COST
+                    && volatility(argument) < Volatility::Volatile
+            }
+        };
+        let is_same = body.ty == result
+            && result != oid::VOID
+            && volatility(&body) <= function_volatility(function.oid)
+            && (!function.strict || is_strict(&body))
+            && arguments.iter().enumerate().all(fits);
+        is_same.then_some(body)
+    }
+}
+
+/// The LATERAL subquery that can take the place of a function in FROM. It reads tables that the statement has not locked yet.
+pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result<Option<Query>> {
+    let calls = relation.function.as_ref().filter(|from| !from.ordinality).map(|from| &from.calls[..]);
+    let Some([(Expr { kind: ExprKind::Func(call), .. }, _)]) = calls else { return Ok(None) };
+    runtime.activate();
+    let is_plain = |function: &&Function| {
+        function.retset && !function.strict && function.volatile != b'v' && function.rettype != oid::VOID
+    };
+    let Some(function) = candidate(call, runtime).filter(is_plain) else { return Ok(None) };
+    let arguments = rupg_analyze::expand_arguments(call)?;
+    let is_repeatable = |argument: &Expr| {
+        !has_subplan(argument)
+            && volatility(argument) < Volatility::Volatile
+            && !contains(argument, |kind| matches!(kind, ExprKind::Agg(_)))
+    };
+    let query = only_query(function, &arguments, runtime).filter(|_| arguments.iter().all(is_repeatable));
+    let Some(mut query) = query.filter(|query| can_stand_for(query, relation, runtime)) else { return Ok(None) };
+    query.each_expr_mut(1, &mut |expr, depth| put_arguments(expr, depth, &arguments));
+    Ok(Some(query))
+}
+
+/// The query has the relation's columns. It has no WITH, and no set-returning function in SQL that could lead back to it.
+fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
+    let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
+    let mut fits = columns.len() == relation.columns.len()
+        && columns
+            .iter()
+            .zip(&relation.columns)
+            .all(|(own, wanted)| own.ty == wanted.ty && (wanted.typmod < 0 || own.typmod == wanted.typmod));
+    visit(query, &mut |block| {
+        let mut calls = block.relations.iter().flat_map(|item| &item.function).flat_map(|from| &from.calls);
+        fits &= block.ctes.is_empty()
+            && !calls.any(|(call, _)| matches!(&call.kind, ExprKind::Func(call) if candidate(call, runtime).is_some()));
+    });
+    fits
+}

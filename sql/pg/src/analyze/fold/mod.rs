@@ -1,0 +1,312 @@
+//! Constant folding and the inlining of functions in SQL, as PostgreSQL 15's planner does them (`eval_const_expressions`).
+//!
+//! Folding decides which errors a statement raises: `1 / 0` fails even without rows, and `a * b < NULL` never overflows.
+//! Only IMMUTABLE functions are computed, so a folded expression may stand in a cached plan. Columns and subplans are opaque.
+
+mod boolean;
+mod inline;
+
+use std::borrow::Cow;
+
+use rupg_analyze::{BoolOp, Expr, ExprKind, FromItem, Query};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+pub use inline::inline_set_function;
+
+use crate::{
+    eval::{RowEnvironment, Scalar},
+    runtime::Runtime,
+    tree::{self, Volatility},
+};
+
+/// Folds an expression. With `parameters`, those become constants. 22012 and the like for a constant that fails.
+pub fn expression(mut expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
+    Folder::new(parameters, runtime).fold(&mut expr).map(|()| expr)
+}
+
+/// The same for a condition, where NULL counts as false. What all arms of an OR share is moved before it (`canonicalize_qual`).
+pub fn condition(expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
+    expression(expr, parameters, runtime).map(boolean::canonical)
+}
+
+/// Folds the expressions of a query and of its subqueries.
+pub fn query(query: &mut Query, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<()> {
+    Folder::new(parameters, runtime).query(query)
+}
+
+struct Folder<'a> {
+    parameters: Option<&'a [Value]>,
+    runtime: &'a Runtime<'a>,
+    /// The operand of the enclosing CASE, if it is a constant.
+    case_operand: Option<Value>,
+    /// The functions whose bodies are being folded.
+    inlining: Vec<u32>,
+}
+
+/// Takes an expression out of its parent.
+fn take(expr: &mut Expr) -> Expr {
+    Expr { kind: std::mem::replace(&mut expr.kind, ExprKind::Const(Value::Null)), ..*expr }
+}
+
+/// Puts `new` in the place of `expr`, whose type stays.
+fn substitute(expr: &mut Expr, new: Expr) {
+    expr.kind = match new.ty == expr.ty || new.as_const().is_some() {
+        true if new.typmod == expr.typmod || new.as_const().is_some() => new.kind,
+        true => return *expr = new,
+        false => ExprKind::Relabel(Box::new(new), rupg_analyze::CastForm::Implicit),
+    };
+}
+
+fn is_null(expr: &Expr) -> bool {
+    expr.as_const().is_some_and(Value::is_null)
+}
+
+fn function_volatility(function: u32) -> Volatility {
+    tree::function(function).map_or(Volatility::Volatile, |known| known.volatility)
+}
+
+/// The volatility of the top node alone.
+fn node_volatility(expr: &Expr) -> Volatility {
+    match &expr.kind {
+        ExprKind::Func(call) => function_volatility(call.oid),
+        ExprKind::NullIf { equal: function, .. }
+        | ExprKind::Distinct { equal: function, .. }
+        | ExprKind::ScalarArrayOp { func: function, .. } => function_volatility(*function),
+        ExprKind::CoerceViaIo(operand, _) => match (builtin::type_by_oid(operand.ty), builtin::type_by_oid(expr.ty)) {
+            (Some(from), Some(to)) => {
+                function_volatility(from.output).max(function_volatility(to.input)).min(Volatility::Stable)
+            }
+            _ => Volatility::Stable,
+        },
+        ExprKind::SqlValue(_) | ExprKind::Xml(_) => Volatility::Stable,
+        _ => Volatility::Immutable,
+    }
+}
+
+fn volatility(expr: &Expr) -> Volatility {
+    expr.children().into_iter().map(volatility).fold(node_volatility(expr), Ord::max)
+}
+
+impl<'a> Folder<'a> {
+    fn new(parameters: Option<&'a [Value]>, runtime: &'a Runtime<'a>) -> Self {
+        runtime.activate();
+        Folder { parameters, runtime, case_operand: None, inlining: Vec::new() }
+    }
+
+    fn query(&mut self, query: &mut Query) -> Result<()> {
+        query.exprs_mut().into_iter().try_for_each(|expr| self.fold(expr))?;
+        let mut items = Vec::from_iter(&mut query.from);
+        while let Some(item) = items.pop() {
+            if let FromItem::Join(join) = item {
+                join.on = join.on.take().map(boolean::canonical);
+                items.extend([&mut join.left, &mut join.right]);
+            }
+        }
+        query.filter = query.filter.take().map(boolean::canonical);
+        query
+            .relations
+            .iter_mut()
+            .filter_map(|relation| relation.subquery.as_deref_mut())
+            .try_for_each(|inner| self.query(inner))
+    }
+
+    fn fold(&mut self, expr: &mut Expr) -> Result<()> {
+        match &mut expr.kind {
+            ExprKind::Const(_) | ExprKind::Var(_) | ExprKind::SubColumn(_) => {}
+            ExprKind::Param(number) => {
+                if let Some(value) = self.parameters.and_then(|all| all.get(number.checked_sub(1)?)) {
+                    expr.kind = ExprKind::Const(value.clone());
+                }
+            }
+            ExprKind::CaseTest => expr.kind = self.case_operand.clone().map_or(ExprKind::CaseTest, ExprKind::Const),
+            ExprKind::Func(_) => self.call(expr)?,
+            ExprKind::Bool(BoolOp::And | BoolOp::Or, _) => self.connective(expr)?,
+            ExprKind::Case(_) => self.case(expr)?,
+            ExprKind::Coalesce(_) => self.coalesce(expr)?,
+            // The comparisons of the fields are no values by themselves.
+            ExprKind::RowCompare(comparison) => comparison.ops.iter_mut().try_for_each(|field| self.operands(field))?,
+            ExprKind::SubLink(link) => {
+                link.test.iter_mut().try_for_each(|test| self.fold(test))?;
+                self.query(&mut link.query)?;
+            }
+            // In these three, `CaseTest` is an element or the old value.
+            ExprKind::ArrayCoerce { arg, element, .. } => {
+                self.fold(arg)?;
+                self.with_case_operand(None, |folder| folder.fold(element))?;
+                let is_checked = matches!(element.kind, ExprKind::CoerceToDomain(..));
+                if arg.as_const().is_some() && !is_checked && volatility(element) == Volatility::Immutable {
+                    self.evaluate(expr)?;
+                }
+            }
+            ExprKind::Subscript(_) | ExprKind::FieldStore(_) => {
+                self.with_case_operand(None, |folder| folder.operands(expr))?;
+                self.simplify(expr)?;
+            }
+            _ => {
+                self.operands(expr)?;
+                self.simplify(expr)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn operands(&mut self, expr: &mut Expr) -> Result<()> {
+        let (mut is_operand, mut result) = (false, Ok(()));
+        expr.each_mut(0, &mut |node, _| {
+            if is_operand && result.is_ok() {
+                result = self.fold(node);
+            }
+            std::mem::replace(&mut is_operand, true)
+        });
+        result
+    }
+
+    fn with_case_operand(&mut self, operand: Option<Value>, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let outer = std::mem::replace(&mut self.case_operand, operand);
+        let result = work(self);
+        self.case_operand = outer;
+        result
+    }
+
+    fn evaluate(&self, expr: &mut Expr) -> Result<()> {
+        self.runtime.host().interrupted()?;
+        expr.kind = ExprKind::Const(Scalar::new(take(expr)).eval(&mut RowEnvironment::new(&[], &[], self.runtime))?);
+        Ok(())
+    }
+
+    /// Simplifies a node whose operands are folded.
+    fn simplify(&mut self, expr: &mut Expr) -> Result<()> {
+        let simpler = match &mut expr.kind {
+            ExprKind::Bool(BoolOp::Not, operands) => operands.pop().map(boolean::negate),
+            ExprKind::NullIf { args, .. } if args.iter().any(is_null) => args.first_mut().map(take),
+            ExprKind::CoerceViaIo(operand, _) if is_null(operand) && tree::base_type(expr.ty) == expr.ty => {
+                Some(take(operand))
+            }
+            ExprKind::NullTest(operand, wants_null) => boolean::test_fields(operand, *wants_null),
+            ExprKind::FieldSelect(row, at) => match &mut row.kind {
+                ExprKind::Row(fields, _) => fields.get_mut(*at).filter(|field| field.ty == expr.ty).map(take),
+                ExprKind::JoinRow(row) => row.fields.get_mut(*at).filter(|field| field.ty == expr.ty).map(take),
+                _ => None,
+            },
+            ExprKind::CoerceToDomain(..) if self.has_constraints(expr.ty) => return Ok(()),
+            ExprKind::CoerceToDomain(..)
+            | ExprKind::Relabel(..)
+            | ExprKind::CoerceViaIo(..)
+            | ExprKind::Subscript(_)
+            | ExprKind::BooleanTest(..)
+            | ExprKind::MinMax { .. }
+            | ExprKind::NullIf { .. }
+            | ExprKind::Distinct { .. }
+            | ExprKind::ScalarArrayOp { .. }
+            | ExprKind::Row(..)
+            | ExprKind::Array { .. } => None,
+            _ => return Ok(()),
+        };
+        match simpler {
+            Some(simpler) => substitute(expr, simpler),
+            None if self.is_computable(expr) => self.evaluate(expr)?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn has_constraints(&self, domain: u32) -> bool {
+        self.runtime.names().is_none_or(|names| {
+            names.catalog().type_by_oid(domain).is_none()
+                || crate::compat::nested_domains::has_constraints(domain, names.catalog())
+        })
+    }
+
+    /// The node is IMMUTABLE, its operands are constants, and there is a session if it needs one.
+    fn is_computable(&self, expr: &Expr) -> bool {
+        expr.children().into_iter().all(|operand| operand.as_const().is_some())
+            && node_volatility(expr) == Volatility::Immutable
+            && (self.runtime.host().statements().is_some() || !tree::behaviour(expr).1)
+    }
+
+    fn call(&mut self, expr: &mut Expr) -> Result<()> {
+        let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
+        if let Cow::Owned(arguments) = rupg_analyze::expand_arguments(call)? {
+            call.args = arguments;
+        }
+        call.args.iter_mut().try_for_each(|argument| self.fold(argument))?;
+        let is_scalar = |row: &&builtin::ProcRow| !row.retset && expr.ty != oid::RECORD && row.kind == b'f';
+        let Some(row) = builtin::proc_by_oid(call.oid).filter(is_scalar) else {
+            return Ok(());
+        };
+        if row.strict && call.args.iter().any(is_null) {
+            expr.kind = ExprKind::Const(Value::Null);
+        } else if let Some(simpler) = boolean::without_comparison(call) {
+            substitute(expr, simpler);
+        } else if self.is_computable(expr) {
+            self.evaluate(expr)?;
+        } else {
+            self.inline(expr)?;
+        }
+        Ok(())
+    }
+
+    /// AND and OR. The operands behind one that decides are not folded, so they cannot fail.
+    fn connective(&mut self, expr: &mut Expr) -> Result<()> {
+        let ExprKind::Bool(op, operands) = take(expr).kind else { return Ok(()) };
+        let mut folded = Vec::with_capacity(operands.len());
+        for mut operand in operands {
+            self.fold(&mut operand)?;
+            if operand.as_const() == Some(&Value::Bool(op == BoolOp::Or)) {
+                expr.kind = operand.kind;
+                return Ok(());
+            }
+            folded.push(operand);
+        }
+        substitute(expr, boolean::connect(op, folded));
+        Ok(())
+    }
+
+    /// An arm that cannot be reached is dropped before it is folded.
+    fn case(&mut self, expr: &mut Expr) -> Result<()> {
+        let ExprKind::Case(case) = &mut expr.kind else { return Ok(()) };
+        case.arg.iter_mut().try_for_each(|operand| self.fold(operand))?;
+        let operand =
+            case.arg.take_if(|operand| operand.as_const().is_some()).and_then(|operand| operand.as_const().cloned());
+        for (mut test, mut result) in std::mem::take(&mut case.whens) {
+            self.with_case_operand(operand.clone(), |folder| folder.fold(&mut test))?;
+            match test.as_const() {
+                Some(Value::Bool(true)) => {
+                    *case.default = result;
+                    break;
+                }
+                Some(_) => {}
+                None => {
+                    self.fold(&mut result)?;
+                    case.whens.push((test, result));
+                }
+            }
+        }
+        self.fold(&mut case.default)?;
+        if case.whens.is_empty() {
+            let result = take(&mut case.default);
+            substitute(expr, result);
+        }
+        Ok(())
+    }
+
+    fn coalesce(&mut self, expr: &mut Expr) -> Result<()> {
+        let ExprKind::Coalesce(operands) = &mut expr.kind else { return Ok(()) };
+        for mut operand in std::mem::take(operands) {
+            self.fold(&mut operand)?;
+            if !is_null(&operand) {
+                let is_last = operand.as_const().is_some();
+                operands.push(operand);
+                if is_last {
+                    break;
+                }
+            }
+        }
+        if let Some(value) = operands.first().map_or(Some(&Value::Null), Expr::as_const) {
+            expr.kind = ExprKind::Const(value.clone());
+        }
+        Ok(())
+    }
+}

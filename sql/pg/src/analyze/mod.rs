@@ -1,0 +1,16 @@
+//! From parse trees to analysed statements and objects: names, types, privileges, policies and constants.
+
+pub(crate) mod analysis;
+pub mod binding;
+pub(crate) mod compat;
+mod copy_from;
+pub mod dependencies;
+pub mod fold;
+pub mod objects;
+pub(crate) mod privileges;
+pub mod qualifiers;
+pub(crate) mod row_security;
+pub mod securables;
+pub(crate) mod sql_body;
+pub mod system_rows;
+pub(crate) mod tables;

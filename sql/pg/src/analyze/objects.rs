@@ -1,0 +1,569 @@
+//! Objects that users make besides tables: schemas, views, types, functions, operators, triggers. Each is kept as the statements that have made it, and
+//! is made again from them where a statement needs it.
+//!
+//! An object has an id of its own, from which its oids follow: they are the same wherever and whenever it is made again.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use rupg_catalog::{
+    Catalog, Function, Operator, PG_CONSTRAINT, RangePart, RelKind, Relation, Rule, Schema, Trigger, Type,
+};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::SessionType;
+use rupg_sql::{
+    Lexer,
+    nodes::{ConstrType, CreateFunctionStmt, Node},
+    token,
+};
+use rupg_types::oid;
+
+use crate::{
+    Facts, Names,
+    compat::{fifteen, source},
+    extensions, oids,
+    oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
+    parse::parsed::{Parsed, parse, quoted},
+    runtime::Runtime,
+};
+
+/// What an object is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ObjectKind {
+    /// A schema.
+    Schema,
+    /// A view.
+    View,
+    /// An enum, a domain, a composite type, a range.
+    Type,
+    /// A function, a procedure or an aggregate.
+    Function,
+    /// An operator, with those that it names and that are not there yet.
+    Operator,
+    /// A trigger.
+    Trigger,
+    /// A rule that changes statements which write rows.
+    Rule,
+    /// A database. All databases have it in their catalogs.
+    Database,
+    /// The query of a materialized view, as a view that no statement names.
+    Query,
+    /// A condition of a policy, as a view that no statement names.
+    Condition,
+    /// An operator class, with its family.
+    OperatorClass,
+    /// An extension. What it has made are objects of their own.
+    Extension,
+    /// What is said of an object that is none of these: a comment on a table.
+    Note,
+}
+
+/// An object as it stands in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    /// What it is.
+    pub kind: ObjectKind,
+    /// Its schema; a trigger's is that of its table, a schema's its own name.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// Names of what comes with it: a range's multirange, an operator's commutator.
+    pub others: Vec<String>,
+    /// The table whose rule or trigger it is; a view has none.
+    pub rule_of: Option<u32>,
+    /// Ids of the tables that it is made of.
+    pub tables: Vec<u32>,
+    /// Ids of other objects that it is made of.
+    pub objects: Vec<u32>,
+}
+
+/// What a statement has done.
+#[derive(Debug, Default)]
+pub struct Defined {
+    /// Notices and warnings.
+    pub notices: Vec<Error>,
+    /// The object that it has made, under the id that was given to it.
+    pub made: Option<Object>,
+    /// Ids of objects that are other ones now.
+    pub changed: Vec<u32>,
+    /// Ids of objects that are gone.
+    pub dropped: Vec<u32>,
+    /// Ids of tables that something is said of now, or that have changed.
+    pub noted_tables: Vec<u32>,
+}
+
+/// One of the rows that an object has in the catalog.
+#[derive(PartialEq)]
+enum Entry {
+    Schema(Schema),
+    Relation(Box<Relation>),
+    Type(Type),
+    Function(Function),
+    Operator(Operator),
+    Trigger(Trigger),
+    Rule(Rule),
+    Other(String),
+}
+
+/// The rows of all objects, and of tables what counts there.
+fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
+    let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
+    let mut add = |oid: u32, entry: Entry| {
+        let table = table_of(oid).map(|id| (true, id));
+        if let Some(of) = object_of(oid).map(|id| (false, id)).or(table) {
+            found.entry(of).or_default().push(entry);
+        }
+    };
+    catalog.schemas().for_each(|schema| add(schema.oid, Entry::Schema(schema.clone())));
+    catalog.relations().for_each(|relation| add(relation.oid, Entry::Relation(Box::new(relation.clone()))));
+    catalog.types().for_each(|row| add(row.oid, Entry::Type(row.clone())));
+    catalog.functions().for_each(|function| add(function.oid, Entry::Function(function.clone())));
+    catalog.operators().for_each(|operator| add(operator.oid, Entry::Operator(operator.clone())));
+    catalog.triggers().filter(|trigger| !trigger.internal).for_each(|trigger| {
+        add(trigger.oid, Entry::Trigger(trigger.clone()));
+    });
+    catalog.rules().filter(|rule| rule.event != VIEWS).for_each(|rule| add(rule.oid, Entry::Rule(rule.clone())));
+    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(class.name.clone())));
+    let of_domains = catalog.constraints().filter(|constraint| constraint.domain != 0);
+    of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
+    for (of, text) in catalog.descriptions() {
+        let owner = match of.class {
+            // A constraint goes with its table or domain. What is said of it stays behind when it has gone.
+            PG_CONSTRAINT => {
+                let owner = catalog.constraint(of.oid).map(|constraint| constraint.relation.max(constraint.domain));
+                owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
+            }
+            _ => Some(of.oid),
+        };
+        owner.into_iter().for_each(|owner| add(owner, Entry::Other(format!("{of:?}: {text}"))));
+    }
+    found
+}
+
+/// The analyser refuses to cast a function's result column that ORDER BY, GROUP BY or DISTINCT has.
+pub(crate) fn is_sorted_cast(error: &Error) -> bool {
+    error.message().starts_with("a cast of a sorted column")
+}
+
+fn is_multirange(row: &Type) -> bool {
+    matches!(row.range, Some(RangePart::Multirange(_)))
+}
+
+/// Types of results that hang on an argument: each list has those that say what the others are.
+const POLYMORPHIC: [&[u32]; 4] = [
+    &[oid::ANYRANGE, oid::ANYMULTIRANGE],
+    &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
+    &[oid::ANYELEMENT, oid::ANYARRAY, oid::ANYNONARRAY, oid::ANYENUM, oid::ANYRANGE, oid::ANYMULTIRANGE],
+    &[
+        oid::ANYCOMPATIBLE,
+        oid::ANYCOMPATIBLEARRAY,
+        oid::ANYCOMPATIBLENONARRAY,
+        oid::ANYCOMPATIBLERANGE,
+        oid::ANYCOMPATIBLEMULTIRANGE,
+    ],
+];
+
+/// 42P13 for a new function whose result hangs on arguments that it does not have (`check_valid_polymorphic_signature`).
+fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
+    let room = oids::of_object(id);
+    let Some(function) = catalog.functions().find(|function| room.contains(&function.oid)) else { return Ok(()) };
+    let given = function.allargtypes.iter().zip(&function.argmodes);
+    let given = given.filter(|(_, mode)| matches!(mode, b'o' | b'b' | b't')).map(|(given, _)| *given);
+    for result in given.chain([function.rettype]) {
+        let Some(family) = POLYMORPHIC.into_iter().find(|family| family.contains(&result)) else { continue };
+        if function.argtypes.iter().any(|argument| family.contains(argument)) {
+            continue;
+        }
+        let names: Vec<String> = family.iter().map(|oid| rupg_types::format_type(*oid).into_owned()).collect();
+        let (last, others) = names.split_last().expect("no list is empty");
+        let comma = if others.len() > 1 { "," } else { "" };
+        let (shown, others) = (rupg_types::format_type(result), others.join(", "));
+        let detail = format!("A result of type {shown} requires at least one input of type {others}{comma} or {last}.");
+        let state = SqlState::INVALID_FUNCTION_DEFINITION;
+        return Err(Error::new(state, "cannot determine result data type").with_detail(detail));
+    }
+    Ok(())
+}
+
+/// 42725 when a stored statement of object `id` has changed another function or view. Its name means something else than when it was checked.
+fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
+    let is_other = |oid: u32| object_of(oid) != Some(id);
+    let function = before.functions().find(|old| is_other(old.oid) && after.function(old.oid) != Some(old));
+    let is_same = |old: &Relation, new: &Relation| {
+        (&old.name, old.namespace, &old.view, &old.options) == (&new.name, new.namespace, &new.view, &new.options)
+    };
+    let relation = before
+        .relations()
+        .find(|old| is_other(old.oid) && !after.relation(old.oid).is_some_and(|new| is_same(old, new)));
+    match function.map(|function| &function.name).or(relation.map(|relation| &relation.name)) {
+        Some(name) => Err(Error::new(
+            SqlState::AMBIGUOUS_FUNCTION,
+            format!("the name {name} is ambiguous in the definition of an object"),
+        )
+        .with_hint("Name the object with its schema.")),
+        None => Ok(()),
+    }
+}
+
+/// What an object is, by its rows.
+fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
+    let room = oids::of_object(id);
+    let schema = |oid: u32| match oid {
+        2200 => "public".to_owned(),
+        11 => "pg_catalog".to_owned(),
+        _ => catalog.schema(oid).map_or_else(String::new, |schema| schema.name.clone()),
+    };
+    let of_schema = || {
+        let found = catalog.schemas().find(|schema| room.contains(&schema.oid))?;
+        Some((ObjectKind::Schema, found.name.clone(), found.name.clone()))
+    };
+    let view = || {
+        let found =
+            catalog.relations().find(|relation| room.contains(&relation.oid) && relation.kind == RelKind::View)?;
+        Some((ObjectKind::View, schema(found.namespace), found.name.clone()))
+    };
+    let of_type = || {
+        // Neither the array, which has an element, nor a range's multirange.
+        let is_own = |row: &&Type| row.element == 0 && !is_multirange(row);
+        let found = catalog.types().filter(|row| room.contains(&row.oid)).find(is_own)?;
+        Some((ObjectKind::Type, schema(found.namespace), found.name.clone()))
+    };
+    let function = || {
+        let found = catalog.functions().find(|function| room.contains(&function.oid))?;
+        Some((ObjectKind::Function, schema(found.namespace), found.name.clone()))
+    };
+    let operators = || catalog.operators().filter(|operator| room.contains(&operator.oid));
+    let operator = || {
+        // Its commutator may have been made before it, without a function.
+        let found = operators().find(|operator| operator.code != 0)?;
+        Some((ObjectKind::Operator, schema(found.namespace), found.name.clone()))
+    };
+    let trigger = || {
+        let found = catalog.triggers().find(|trigger| room.contains(&trigger.oid))?;
+        let table = catalog.relation(found.relation)?;
+        Some((ObjectKind::Trigger, schema(table.namespace), found.name.clone()))
+    };
+    let class = || {
+        let found = catalog.opclasses().find(|class| room.contains(&class.oid))?;
+        Some((ObjectKind::OperatorClass, schema(found.namespace), found.name.clone()))
+    };
+    let rule = catalog.rules().find(|rule| room.contains(&rule.oid) && rule.event != VIEWS);
+    let of_rule = || {
+        let relation = catalog.relation(rule?.relation)?;
+        Some((ObjectKind::Rule, schema(relation.namespace), rule?.name.clone()))
+    };
+    let (kind, schema, name) = of_schema()
+        .or_else(view)
+        .or_else(trigger)
+        .or_else(of_rule)
+        .or_else(of_type)
+        .or_else(function)
+        .or_else(operator)
+        .or_else(class)?;
+    let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced.oid);
+    let (mut tables, mut objects) = (Vec::new(), Vec::new());
+    for oid in rule.map(|rule| rule.relation).into_iter().chain(made_of) {
+        match (table_of(oid), object_of(oid)) {
+            (Some(table), _) if !tables.contains(&table) => tables.push(table),
+            (_, Some(object)) if object != id && !objects.contains(&object) => objects.push(object),
+            _ => {}
+        }
+    }
+    let others = catalog.types().filter(|row| room.contains(&row.oid) && is_multirange(row));
+    let operators = operators().filter(|operator| operator.name != name).map(|operator| operator.name.clone());
+    let others = others.map(|row| row.name.clone()).chain(operators).collect();
+    let fired = || catalog.triggers().find(|trigger| room.contains(&trigger.oid)).map(|trigger| trigger.relation);
+    let rule_of = rule.map(|rule| rule.relation).or_else(fired).and_then(table_of);
+    Some(Object { kind, schema, name, others, rule_of, tables, objects })
+}
+
+/// A CREATE of a temporary view or composite type, without TEMP and with this schema before the name. `None` for any other statement.
+pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
+    let relation = match parse(text)?.pop().map(|parsed| parsed.node) {
+        Some(Node::ViewStmt(create)) => create.view,
+        Some(Node::CompositeTypeStmt(create)) => create.typevar,
+        _ => None,
+    };
+    let Some(view) = relation else { return Ok(None) };
+    if view.relpersistence != b't' && view.schemaname.as_deref() != Some("pg_temp") {
+        return Ok(None);
+    }
+    if view.schemaname.as_deref().is_some_and(|said| said != "pg_temp" && said != schema) {
+        let message = "cannot create temporary relation in non-temporary schema";
+        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+    let at = usize::try_from(view.location).unwrap_or(0);
+    let mut lexer = Lexer::new(text);
+    let word = loop {
+        let token = lexer.next_token()?;
+        if token.kind == 0 || token.start >= at {
+            break at..at;
+        } else if matches!(token.kind, token::TEMP | token::TEMPORARY) {
+            break token.start..token.end;
+        }
+    };
+    let (Some(before), Some(between), Some(rest)) = (text.get(..word.start), text.get(word.end..at), text.get(at..))
+    else {
+        return Err(Error::internal("a view without a name"));
+    };
+    // `pg_temp` says the same.
+    let rest = if view.schemaname.is_some() { rest.split_once('.').map_or(rest, |(_, name)| name) } else { rest };
+    Ok(Some(format!("{before}{between}{}.{rest}", quoted(schema))))
+}
+
+/// A CREATE VIEW without a schema, for a view in this schema of temporary objects, and what PostgreSQL says then; `None` for another
+/// statement.
+pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, String)>> {
+    let Some(Parsed { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
+    let Some(view) = create.view.as_ref().filter(|view| view.schemaname.is_none()) else { return Ok(None) };
+    let at = usize::try_from(view.location).unwrap_or(0);
+    let (Some(before), Some(rest)) = (text.get(..at), text.get(at..)) else { return Ok(None) };
+    let notice = format!("view \"{}\" will be a temporary view", view.relname.as_deref().unwrap_or_default());
+    Ok(Some((format!("{before}{}.{rest}", quoted(schema)), notice)))
+}
+
+impl Names {
+    /// Makes an object again from its statements, which are [bound](crate::analyze::binding). Only the scripts of extensions need a `path`.
+    pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
+        let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
+        // The schemas that the object has left may be gone. They are there for as long as its statements run.
+        let former =
+            crate::analyze::qualifiers::former(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
+        let is_gone =
+            |name: &String| name != "public" && name != "pg_catalog" && self.catalog().schema_by_name(name).is_none();
+        let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
+        gone.iter().try_for_each(|schema| self.add_schema(schema))?;
+        self.add_parsed(id, parsed.into_iter().flatten(), path)?;
+        // One that is not empty holds the object: its own schema, which nobody has added.
+        gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
+        Ok(())
+    }
+
+    /// As [`Names::add_object`], for an object that needs only the views and functions whose ids are in `parts`.
+    ///
+    /// The analyser registers all visible types and functions again after each change. With all of them visible, n objects take n³ steps.
+    pub fn add_object_of(
+        &mut self,
+        id: u32,
+        statements: &[String],
+        path: &[String],
+        parts: &BTreeSet<u32>,
+    ) -> Result<()> {
+        statements.iter().try_for_each(|text| self.add_aliases(text))?;
+        let before = Arc::clone(self.catalog());
+        let is_unrelated = |oid: u32| object_of(oid).is_some_and(|id| !parts.contains(&id));
+        self.hide_until_changed(|known| match known {
+            SessionType::Row(row) => {
+                is_unrelated(row.oid)
+                    && before.relation(row.relation).is_some_and(|relation| relation.kind == RelKind::View)
+            }
+            SessionType::Function(function) => {
+                is_unrelated(function.oid) && before.operators().all(|operator| operator.code != function.oid)
+            }
+            _ => false,
+        });
+        // No record lists the dependencies of a function's body.
+        self.add_object(id, statements, path).or_else(|_| {
+            self.set_catalog(Arc::unwrap_or_clone(before));
+            self.add_object(id, statements, path)
+        })
+    }
+
+    fn add_parsed(&mut self, id: u32, statements: impl IntoIterator<Item = Parsed>, path: &[String]) -> Result<()> {
+        let facts = Facts { schemas: path.to_vec(), ..Facts::default() };
+        let others = self.catalog().next_oid();
+        self.catalog_mut().set_next_oid(oids::of_object(id).start);
+        for parsed in statements {
+            self.add_aliases(parsed.text())?;
+            let before = Arc::clone(self.catalog());
+            self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
+            check_confined(id, &before, self.catalog())?;
+        }
+        // See `privileges`.
+        let oid = oids::oid_of_relation(id);
+        if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
+            self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
+        }
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
+    }
+
+    /// Says where the string body of function `id` finds its names when no session calls it. Other objects have no such path.
+    pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
+        let catalog = self.catalog();
+        let Some(oid) =
+            catalog.function(oids::of_object(id).start).filter(|own| !own.src.is_empty()).map(|own| own.oid)
+        else {
+            return Ok(());
+        };
+        let mut path = Vec::from_iter(schemas.iter().filter_map(|name| match name.as_str() {
+            "public" => Some(oids::PUBLIC),
+            "pg_catalog" => Some(oids::PG_CATALOG),
+            name => catalog.schema_by_name(name).map(|schema| schema.oid),
+        }));
+        if !path.contains(&oids::PG_CATALOG) {
+            path.insert(0, oids::PG_CATALOG);
+        }
+        self.catalog_mut().alter_function(oid, |own| own.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
+    }
+
+    /// Makes a domain again without its DEFAULT, which may name a sequence that these names lack.
+    pub fn add_bare_domain(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
+        let mut parsed = parse(&statements.join("\n;"))?;
+        if let Some(Parsed { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
+            create.constraints.retain(|clause| !matches!(clause, Some(Node::Constraint(clause)) if clause.contype == ConstrType::CONSTR_DEFAULT));
+        }
+        self.add_parsed(id, parsed, path)
+    }
+
+    /// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
+    pub fn define(&mut self, parsed: &Parsed, id: u32, facts: &Facts) -> Result<Defined> {
+        if id >= MAX_OBJECTS {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
+        }
+        let before = entries(self.catalog());
+        self.catalog_mut().set_next_oid(oids::of_object(id).start);
+        let notices = self.run(parsed, facts)?;
+        check_results(self.catalog(), id)?;
+        let after = entries(self.catalog());
+        let mut defined = Defined { notices, made: seen(self.catalog(), id), ..Defined::default() };
+        for (of, rows) in &before {
+            match (*of, after.get(of)) {
+                ((false, object), None) => defined.dropped.push(object),
+                ((true, table), Some(now)) if now != rows => defined.noted_tables.push(table),
+                ((false, object), Some(now)) if now != rows => defined.changed.push(object),
+                _ => {}
+            }
+        }
+        let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
+        let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
+        match schemas.find(|schema| crate::catalog::aliases::object_of(schema.oid).is_some()) {
+            Some(alias) => {
+                Err(Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{}\" does not exist", alias.name)))
+            }
+            None => Ok(defined),
+        }
+    }
+
+    /// PostgreSQL's error for a CREATE TABLE, with its position in bytes. The names stay as they are.
+    pub fn mistake_in_table(&self, text: &str, facts: &Facts) -> Option<Error> {
+        let mut parsed = parse(text).ok()?.pop()?;
+        let Node::CreateStmt(create) = &mut parsed.node else { return None };
+        // The names know no temporary tables.
+        create.relation.as_mut()?.relpersistence = b'p';
+        let mut names = self.clone();
+        facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
+        names.run(&parsed, facts).err()
+    }
+
+    /// Makes a function of a DO statement's code; the statement that calls it.
+    pub fn add_code(&mut self, parsed: &Parsed) -> Result<String> {
+        const NAME: &str = "inline_code_block";
+        let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
+        let code = rupg_plpgsql::do_code(code)?;
+        // A tag that the code does not hold.
+        let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
+        let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
+        self.add_object(oids::INLINE_CODE, &[text], &[])?;
+        Ok(format!("SELECT public.{NAME}()"))
+    }
+
+    /// An object that is there.
+    pub fn object(&self, id: u32) -> Option<Object> {
+        seen(self.catalog(), id)
+    }
+
+    /// Runs one statement of these; its notices.
+    pub(crate) fn run(&mut self, parsed: &Parsed, facts: &Facts) -> Result<Vec<Error>> {
+        if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
+            return self.run(&corrected, facts).map_err(|error| edits.locate(error));
+        }
+        let mut changed = Catalog::clone(self.catalog());
+        let runtime = Runtime::naming(facts, self);
+        let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));
+        let linked = extensions::linked(&parsed.node);
+        let with_default = self.with_base_default(&parsed.node, facts);
+        let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
+        let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
+        drop(runtime);
+        let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
+        if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
+            let mut writable = self.clone();
+            writable.set_catalog(crate::compat::view_writes::with_writable_views(self.catalog())?);
+            changed = Catalog::clone(self.catalog());
+            defined =
+                rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
+        }
+        // A body in SQL may call its own function or need a correction, so it is checked again once the function exists.
+        if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
+            return self.run_then_check(parsed, create, facts);
+        }
+        defined.result.map_err(fifteen::worded)?;
+        detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
+        linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
+        extensions::base_type::catalog::check(&parsed.node, &changed)?;
+        changed.commit_enums();
+        self.set_catalog(changed);
+        let made: &Names = self;
+        if let Some((oid, view)) = crate::compat::view_columns::corrected(&parsed.node, || Runtime::naming(facts, made))
+        {
+            self.catalog_mut().set_view_text(oid, view.text, view.path)?;
+        }
+        Ok(defined
+            .messages
+            .into_iter()
+            .map(|message| match message {
+                rupg_analyze::Message::Notice(error) => error.as_notice(),
+                rupg_analyze::Message::Warning(error) => error,
+            })
+            .collect())
+    }
+
+    /// Makes a function without checking its body, and then checks the body beside the function.
+    fn run_then_check(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
+        let mut made = self.clone();
+        let notices = made.run(parsed, &Facts { check_bodies: false, ..facts.clone() })?;
+        let runtime = Runtime::naming(facts, &made);
+        let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
+        let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
+        let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
+        let corrected = function.and_then(|function| source::sql_body(function, &runtime));
+        for option in again.options.iter_mut().flatten() {
+            if let (Node::DefElem(option), Some(body)) = (option, &corrected)
+                && option.defname.as_deref() == Some("as")
+            {
+                option.arg = Some(Node::List(vec![Some(Node::String(body.as_str().into()))]));
+            }
+        }
+        let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
+        let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
+        // A call casts a sorted column in an outer query. The arbiter of ON CONFLICT need not exist before a call.
+        let waits_for_call =
+            |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
+        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;
+        drop(runtime);
+        *self = made;
+        Ok(notices)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn define(names: &mut Names, id: u32, text: &str) -> Defined {
+        let facts = Facts { schemas: vec!["public".into()], ..Facts::default() };
+        names.define(&parse(text).unwrap()[0], id, &facts).unwrap()
+    }
+
+    #[test]
+    fn a_range_goes_by_its_own_name_and_is_made_of_its_subtype() {
+        let mut names = Names::new();
+        define(&mut names, 1, "CREATE TYPE pair AS (a int, b int)");
+        let range = define(&mut names, 2, "CREATE TYPE pairs AS RANGE (subtype = pair)").made.unwrap();
+        assert_eq!((range.kind, range.name.as_str(), range.objects), (ObjectKind::Type, "pairs", vec![1]));
+        assert_eq!(range.others, ["pairs_multirange"]);
+    }
+}

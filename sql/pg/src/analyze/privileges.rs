@@ -1,0 +1,118 @@
+//! The privileges that an analysed statement needs (manual, 5.7).
+//!
+//! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read through.
+
+use std::ops::Range;
+
+use rupg_analyze::{Env, Expr, ExprKind, FuncForm, PermInfo, Query};
+use rupg_common::Result;
+
+use crate::{
+    Names,
+    catalog::authority::{Authority, RelationUse},
+    functions::own,
+    oids::{OWNER, is_system},
+    parse::walk::clauses,
+    query::system,
+};
+
+/// The bits of INSERT, UPDATE and DELETE.
+const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
+
+/// Who has written the parts of a statement. The schemas of a stored part were checked when it was stored.
+pub(crate) enum Authorship {
+    /// The user has written all of it.
+    User,
+    /// It belongs to a RETURN or BEGIN ATOMIC body.
+    StandardBody,
+    /// Rules have rewritten it.
+    Rules {
+        /// The relation of the rule that has the statement as its action, then that of the action which has fired this rule, and so on.
+        rule_relations: Vec<u32>,
+        /// The least location in a rule's text.
+        offset: usize,
+        /// The written relation, and the locations of the texts of its rules. The statement tests their conditions.
+        conditions: Vec<(u32, Range<usize>)>,
+    },
+}
+
+impl Authorship {
+    /// The relations whose owners' privileges and policies count, from the outermost statement inwards.
+    pub(crate) fn rule_relations(&self) -> &[u32] {
+        if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
+    }
+}
+
+/// The view, or the relation of a rule, whose owner needs the privileges of `perm`.
+pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
+    Some(perm.check_as).filter(|view| *view != 0)
+}
+
+/// Checks the relations and the functions of a statement.
+pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> Result<()> {
+    // System views belong to the bootstrap superuser.
+    for perm in query.perms.iter().filter(|perm| perm.required != 0 && perm.check_as != OWNER) {
+        authority.check_relation(&RelationUse {
+            relation: if is_system(perm.relid) { system::shown_oid(perm.relid) } else { perm.relid },
+            name: names.catalog().relation(perm.relid).map_or("", |relation| &relation.name),
+            through: through(perm),
+            required: perm.required,
+            selected: &perm.selected,
+            inserted: &perm.inserted,
+            updated: &perm.updated,
+        })?;
+    }
+    query.funcs.iter().try_for_each(|function| authority.check_execute(own::original(*function)))
+}
+
+/// Checks USAGE on the schemas of the relations and functions that the statement's own text names.
+pub(crate) fn check_schemas(
+    query: &Query,
+    authorship: &Authorship,
+    env: &dyn Env,
+    authority: &dyn Authority,
+) -> Result<()> {
+    let end = match authorship {
+        Authorship::User => usize::MAX,
+        Authorship::StandardBody => return Ok(()),
+        Authorship::Rules { offset, .. } => *offset,
+    };
+    let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
+    named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
+    // A write through views holds their conditions and computed columns.
+    let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
+    let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
+    let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
+    check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
+}
+
+/// Checks the calls whose locations are less than `end`, except those in the expressions `of_views`.
+fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
+    let mut next = query.exprs();
+    while let Some(expr) = next.pop() {
+        let called = match &expr.kind {
+            _ if of_views.iter().any(|stored| stored.kind == expr.kind) => continue,
+            ExprKind::Func(call) if matches!(call.form, FuncForm::Call | FuncForm::Operator(_)) => Some(call.oid),
+            ExprKind::Agg(call) => Some(call.oid),
+            ExprKind::Window(call) => Some(call.oid),
+            ExprKind::ScalarArrayOp { func, .. } => Some(*func),
+            ExprKind::SubLink(link) => check_calls(&link.query, end, &[], authority).map(|()| None)?,
+            _ => None,
+        };
+        // A stored expression, such as a default, has no location.
+        if let (Some(function), Some(_)) = (called, expr.location.filter(|location| *location < end)) {
+            authority.check_schema_of(own::original(function)).map_err(|error| error.with_position(expr.location))?;
+        }
+        next.extend(expr.children());
+    }
+    for relation in query.relations.iter().filter(|relation| relation.oid == 0) {
+        // The analyser computes generated columns over a subquery with the table's name.
+        let is_same_write = relation.alias.is_none()
+            && relation.cte.is_none()
+            && query.write.as_ref().is_some_and(|write| write.name == relation.name);
+        let of_views = if is_same_write { of_views } else { &[] };
+        relation.subquery.iter().try_for_each(|inner| check_calls(inner, end, of_views, authority))?;
+    }
+    query.ctes.iter().try_for_each(|cte| check_calls(&cte.query, end, &[], authority))?;
+    clauses(query).try_for_each(|clause| check_calls(clause, end, of_views, authority))
+}

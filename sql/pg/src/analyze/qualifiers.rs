@@ -1,0 +1,124 @@
+//! Schema names in stored statements and expressions. PURE.
+//!
+//! The functions work on tokens. The body of a function is one string token, and stays as it is, as in PostgreSQL.
+
+use std::collections::BTreeSet;
+
+use rupg_common::Result;
+use rupg_sql::{Lexer, token};
+
+use crate::parse::parsed::quoted;
+
+/// A token with its place in the text.
+struct Word {
+    start: usize,
+    end: usize,
+    /// A name as the catalog has it, a string's content, or a sign.
+    text: String,
+    is_string: bool,
+}
+
+fn words(text: &str) -> Result<Vec<Word>> {
+    let (mut lexer, mut found) = (Lexer::new(text), Vec::new());
+    while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+        let said = &text[token.start..token.end];
+        let inner = |mark: char| said.strip_prefix(mark).and_then(|rest| rest.strip_suffix(mark));
+        let text = match (inner('"'), inner('\'')) {
+            (Some(name), _) => name.replace("\"\"", "\""),
+            (_, Some(content)) => content.replace("''", "'"),
+            _ => said.to_ascii_lowercase(),
+        };
+        found.push(Word { start: token.start, end: token.end, text, is_string: token.kind == token::SCONST });
+    }
+    Ok(found)
+}
+
+/// The word at a place; empty outside of the text and for a string.
+fn at(words: &[Word], place: usize) -> &str {
+    words.get(place).filter(|word| !word.is_string).map_or("", |word| &word.text)
+}
+
+/// The text with other words at some places.
+fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -> String {
+    let (mut out, mut copied) = (String::new(), 0);
+    for (word, new) in words.iter().enumerate().filter_map(|(place, word)| Some((word, new(place)?))) {
+        out.extend([&text[copied..word.start], &new]);
+        copied = word.end;
+    }
+    out + &text[copied..]
+}
+
+/// The text with blanks in the place of `database.` before a schema. A stored statement must outlive its database's name.
+///
+/// `is_schema` gets the second part of a name that begins with `database` and has three parts or more.
+pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> bool) -> Result<String> {
+    let words = words(text)?;
+    let begins = |place: usize| {
+        let signs =
+            [place.wrapping_sub(1), place.wrapping_add(1), place.wrapping_add(3)].map(|place| at(&words, place) == ".");
+        signs == [false, true, true] && at(&words, place) == database && is_schema(at(&words, place + 2))
+    };
+    let blanks = |place: usize| " ".repeat(words[place].end - words[place].start);
+    Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
+}
+
+/// Changes the strings that name an object: those with a [marker](crate::catalog::aliases), or with a cast to `regtype` and its kin.
+fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
+    let words = words(text)?;
+    let names_object = |place: usize| {
+        let gap = &text[words[place].end..words.get(place + 1).map_or(text.len(), |next| next.start)];
+        let is_cast = at(&words, place + 1) == "::" && at(&words, place + 2).starts_with("reg");
+        words[place].is_string && (is_cast || !crate::catalog::aliases::ids(gap).is_empty())
+    };
+    let new = |place: usize| names_object(place).then(|| change(&words[place].text)).flatten();
+    Ok(replaced(text, &words, |place| new(place).map(|name| format!("'{}'", name.replace('\'', "''")))))
+}
+
+/// A text in which the schema `old` is called `new`. `members` has the names of what is in that schema.
+///
+/// Where a table or an alias is called `old` too, only the qualifiers of members change.
+pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&str>) -> Result<String> {
+    let words = words(text)?;
+    let is_schema = |place: usize| at(&words, place.wrapping_sub(1)) == "schema";
+    let qualifies = |place: usize| at(&words, place + 1) == ".";
+    let is_shared = (0..words.len()).any(|place| at(&words, place) == old && !qualifies(place) && !is_schema(place));
+    let means_schema = |place: usize| {
+        let is_first = at(&words, place.wrapping_sub(1)) != ".";
+        is_schema(place) || (qualifies(place) && is_first && (!is_shared || members.contains(at(&words, place + 2))))
+    };
+    let text = replaced(text, &words, |place| (at(&words, place) == old && means_schema(place)).then(|| quoted(new)));
+    with_named(&text, |name| with_renamed(name, (old, new), members).ok())
+}
+
+/// The schemas that an object may have left with SET SCHEMA, apart from those of its search path. `None` if it has never moved.
+pub(crate) fn former(statements: &[String]) -> Result<Option<BTreeSet<String>>> {
+    let is_candidate = |text: &String| text.get(..5).is_some_and(|word| word.eq_ignore_ascii_case("alter"));
+    if !statements.iter().any(is_candidate) {
+        return Ok(None);
+    }
+    let words = words(&statements.join("\n;"))?;
+    let is_target = |place: usize| place > 1 && (at(&words, place - 2), at(&words, place - 1)) == ("set", "schema");
+    let named = (0..words.len()).filter(|place| is_target(*place) || at(&words, place + 1) == ".");
+    Ok((0..words.len()).any(is_target).then(|| named.map(|place| words[place].text.clone()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_means_the_schema_is_renamed() {
+        let renamed = |text| with_renamed(text, ("app", "New"), &BTreeSet::from(["app", "f", "s"])).expect("tokens");
+        for (said, now) in [
+            (
+                "APP.f('app.s') || nextval('app.s' /*pg_object_7*/)",
+                "\"New\".f('app.s') || nextval('\"New\".s' /*pg_object_7*/)",
+            ),
+            ("SELECT app.id FROM app.app", "SELECT app.id FROM \"New\".app"),
+            ("ALTER TYPE app.gone SET SCHEMA \"app\"", "ALTER TYPE \"New\".gone SET SCHEMA \"New\""),
+            ("CREATE FUNCTION app.f() AS $$ app.f() $$", "CREATE FUNCTION \"New\".f() AS $$ app.f() $$"),
+        ] {
+            assert_eq!(renamed(said), now);
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! Row security (manual, 5.8): policies become parts of the analysed statement.
+//!
+//! ```text
+//!   FROM t     →     FROM t JOIN gate ON policies
+//! ```
+//!
+//! The [`Gate`] only marks the policies. The planner makes them conditions of the table's scan at the lowest security level, so a condition
+//! that is not leakproof never sees a hidden row.
+//!
+//! Checks of written rows are unread WITH queries of their write, named by [`RowCheck`]. Every pass over the statement finds their tables there.
+
+use std::ops::Range;
+
+use rupg_analyze::{
+    BoolOp, Column, Cte, Expr, ExprKind, FromItem, Join, JoinKind, Params, PermInfo, Query, Relation, Target, Write,
+    WriteKind,
+};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Value, oid::BOOL};
+
+use crate::{
+    Names,
+    analyze::{privileges, privileges::Authorship},
+    catalog::authority::{Authority, Policy},
+    oids::{INFORMATION_SCHEMA_NAME, id_of, object_of, oid_of_relation},
+    parse::{
+        parsed::{parse, qualified},
+        walk::clauses_mut,
+    },
+    query::statement::RowCheck,
+    runtime::Runtime,
+    tree,
+    tree::Gate,
+};
+
+/// A command, as `pg_policy.polcmd` and as the bit of its privilege.
+#[derive(Clone, Copy)]
+struct Command(u8, u32);
+
+const INSERT: Command = Command(b'a', 1);
+const SELECT: Command = Command(b'r', 2);
+const UPDATE: Command = Command(b'w', 4);
+const DELETE: Command = Command(b'd', 8);
+
+/// The condition of a policy that is wanted.
+#[derive(Clone, Copy, PartialEq)]
+enum Clause {
+    Using,
+    /// WITH CHECK, or USING where the policy has no WITH CHECK.
+    Check,
+}
+
+/// Conditions that must all be true. The condition of a restrictive policy comes with the policy's name.
+type Conditions = Vec<(Option<String>, Expr)>;
+
+/// The meaning of a query's own relations.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// The relations are read.
+    Read,
+    /// Relation 0 is the table of this write.
+    Target(&'a Write),
+    /// The rows of the relations are handed in.
+    Given,
+    /// The relations are read by the statement that has fired a rule. Relation 0 is the table of UPDATE or DELETE.
+    RuleRows,
+}
+
+/// Adds the policies to a statement. The statement then also needs the privileges of their conditions. 42P17 for a policy that reads itself.
+pub(crate) fn apply(
+    query: &mut Query,
+    runtime: &Runtime<'_>,
+    names: &Names,
+    authority: &dyn Authority,
+    authorship: &Authorship,
+) -> Result<()> {
+    let mut applies = false;
+    for perm in &query.perms {
+        applies |= authority.policies(perm.relid, privileges::through(perm))?.is_some();
+    }
+    if !applies {
+        return Ok(());
+    }
+    let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
+    let rule_conditions = if let Authorship::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
+    let rules = authorship.rule_relations().iter();
+    let mut rewrite =
+        Rewrite { runtime, names, authority, perms, funcs, expanding: Vec::new(), rules, rule_conditions };
+    let through = rewrite.rules.next().copied();
+    rewrite.statement(query, through)?;
+    (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
+    Ok(())
+}
+
+struct Rewrite<'a> {
+    runtime: &'a dyn rupg_analyze::Env,
+    names: &'a Names,
+    authority: &'a dyn Authority,
+    perms: Vec<PermInfo>,
+    funcs: Vec<u32>,
+    /// The tables whose policies hold the subquery that is being rewritten.
+    expanding: Vec<u32>,
+    /// The relations of the rules whose actions are still to be met.
+    rules: std::slice::Iter<'a, u32>,
+    /// The `conditions` of [`Authorship::Rules`]. Empty inside of a view, whose locations belong to another text.
+    rule_conditions: &'a [(u32, Range<usize>)],
+}
+
+impl Rewrite<'_> {
+    /// A query or a write. `through` is the view whose owner reads the tables.
+    fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
+        let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
+        let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
+        self.query(query, through, source)?;
+        clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, Source::Given))?;
+        query.ctes.extend(self.checks(&write, through)?);
+        query.write = Some(write);
+        Ok(())
+    }
+
+    fn query(&mut self, query: &mut Query, through: Option<u32>, source: Source<'_>) -> Result<()> {
+        query.exprs_mut().into_iter().try_for_each(|expr| self.subqueries(expr, through))?;
+        query.ctes.iter_mut().try_for_each(|cte| self.statement(&mut cte.query, through))?;
+        for at in 0..query.relations.len() {
+            let source =
+                if at > 0 && matches!(source, Source::Target(_) | Source::RuleRows) { Source::Read } else { source };
+            let locked = query.row_marks.iter().any(|mark| mark.relation == at);
+            let fires_rule = crate::compat::rule_rows::is_rule_rows(&query.relations[at]);
+            let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
+            let conditions = match (subquery, source) {
+                (Some(view), _) if *oid != 0 => {
+                    let outside = std::mem::take(&mut self.rule_conditions);
+                    self.query(view, self.reader_in(*oid), Source::Read)?;
+                    self.rule_conditions = outside;
+                    Vec::new()
+                }
+                (Some(inner), _) if fires_rule => {
+                    let through = self.rules.next().copied();
+                    self.query(inner, through, Source::RuleRows).map(|()| Vec::new())?
+                }
+                (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
+                _ if id_of(*oid).is_none() || cte.is_some() => continue,
+                (None, Source::Given) => continue,
+                (None, Source::Target(write)) => self.of_target(write, through)?,
+                (None, Source::RuleRows) => {
+                    let mut own =
+                        self.perms.iter().filter(|perm| perm.relid == *oid && privileges::through(perm) == through);
+                    let is_updated = own.any(|perm| perm.required & UPDATE.1 != 0);
+                    self.of_read(*oid, through, locked || is_updated)?
+                }
+                (None, Source::Read) => self.of_read(*oid, through, locked)?,
+            };
+            if !conditions.is_empty() {
+                add_gate(query, at, conditions)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
+        let mut result = Ok(());
+        expr.each_mut(0, &mut |expr, depth| {
+            let location = expr.location.filter(|_| self.expanding.is_empty()).unwrap_or(0);
+            if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
+                let rule = self.rule_conditions.iter().find(|(_, text)| text.contains(&location));
+                let through = rule.map(|(relation, _)| *relation).or(through);
+                result = self.query(&mut link.query, through, Source::Read);
+            }
+            depth > 0
+        });
+        result
+    }
+
+    /// The value of `through` for the query of a view.
+    fn reader_in(&self, view: u32) -> Option<u32> {
+        object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
+    }
+
+    fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
+        // A write through a view holds the view's subqueries, and only the privileges still tell their reader.
+        let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
+        let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
+        let wanted: &[_] =
+            if locked { &[(UPDATE, Clause::Using), (SELECT, Clause::Using)] } else { &[(SELECT, Clause::Using)] };
+        self.conditions(table, &readers, wanted)
+    }
+
+    /// The values of `through` for the table of a write, and whether the write reads the table's columns.
+    fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
+        let bits = match write.kind {
+            WriteKind::Insert => INSERT.1,
+            WriteKind::Update => UPDATE.1,
+            WriteKind::Delete => DELETE.1,
+            WriteKind::Merge => u32::MAX,
+        };
+        let perms = || self.perms.iter().filter(|perm| perm.relid == write.table && perm.required & bits != 0);
+        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::through).collect();
+        if writers.is_empty() {
+            writers.push(through);
+        }
+        (writers, perms().any(|perm| perm.required & SELECT.1 != 0))
+    }
+
+    fn of_target(&mut self, write: &Write, through: Option<u32>) -> Result<Conditions> {
+        let (writers, reads) = self.writers(write, through);
+        let own = match write.kind {
+            WriteKind::Update => Some(UPDATE),
+            WriteKind::Delete => Some(DELETE),
+            WriteKind::Insert | WriteKind::Merge => None,
+        };
+        let commands = own.into_iter().chain((reads || own.is_none()).then_some(SELECT));
+        self.conditions(write.table, &writers, &commands.map(|command| (command, Clause::Using)).collect::<Vec<_>>())
+    }
+
+    /// The checks of the rows of a write (manual, CREATE POLICY, "Policies Applied by Command Type").
+    fn checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
+        use RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
+        let (writers, reads) = self.writers(write, through);
+        let merges = write.kind == WriteKind::Merge;
+        let checks: &[RowCheck] = match write.kind {
+            WriteKind::Insert if write.on_conflict.iter().any(|clause| clause.update.is_some()) => {
+                &[Inserted, BeforeUpdate, Updated]
+            }
+            WriteKind::Insert => &[Inserted],
+            WriteKind::Update => &[Updated],
+            WriteKind::Delete => &[],
+            WriteKind::Merge => &[Inserted, BeforeUpdate, Updated, BeforeDelete],
+        };
+        let mut ctes = Vec::new();
+        for check in checks {
+            let own = match check {
+                Inserted => (INSERT, Clause::Check),
+                Updated => (UPDATE, Clause::Check),
+                BeforeUpdate => (UPDATE, Clause::Using),
+                BeforeDelete => (DELETE, Clause::Using),
+            };
+            let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, Clause::Using));
+            let wanted: Vec<_> = [own].into_iter().chain(visible).collect();
+            let (row, clause) = match own.1 {
+                Clause::Check => ("new", ""),
+                Clause::Using => (if merges { "target" } else { "new" }, " (USING expression)"),
+            };
+            let table = self.table_name(write.table);
+            let target = |(policy, expr): (Option<String>, Expr)| {
+                let policy = policy.map_or_else(String::new, |name| format!(" \"{name}\""));
+                let name =
+                    format!("{row} row violates row-level security policy{policy}{clause} for table \"{table}\"");
+                Target { name, expr, origin: None, junk: false }
+            };
+            let targets: Vec<Target> =
+                self.conditions(write.table, &writers, &wanted)?.into_iter().map(target).collect();
+            if !targets.is_empty() {
+                ctes.push(self.check(*check, write.table, targets));
+            }
+        }
+        Ok(ctes)
+    }
+
+    /// A query over given rows of `table`. Each target is a condition, and the target's name is the error message.
+    fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
+        let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
+        let columns = columns.map(|known| Column {
+            name: known.name.clone(),
+            ty: known.ty,
+            typmod: known.typmod,
+            not_null: false,
+        });
+        let relations = vec![Relation { oid: table, ..tree::given(columns.collect()) }];
+        let query = Query { relations, from: vec![FromItem::Relation(0)], targets, ..Query::default() };
+        tree::with_query(check.name(), tree::over_given(query, table), None)
+    }
+
+    fn table_name(&self, table: u32) -> String {
+        self.names.catalog().relation(table).map_or_else(String::new, |relation| relation.name.clone())
+    }
+
+    /// One permissive policy and all restrictive policies must hold, for each reader and command. The conditions read relation 0.
+    fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
+        let mut all = Conditions::new();
+        for through in readers {
+            let Some(policies) = self.authority.policies(table, *through)? else { continue };
+            for (command, clause) in wanted {
+                let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
+                for policy in policies.iter().filter(|policy| [b'*', command.0].contains(&policy.command)) {
+                    let Policy { using, check, .. } = *policy;
+                    let Some(id) = check.filter(|_| *clause == Clause::Check).or(using) else { continue };
+                    let condition = self.condition(id, table, *through)?;
+                    match policy.permissive {
+                        true => permissive.push(condition),
+                        false => restrictive.push((Some(policy.name.clone()), condition)),
+                    }
+                }
+                for condition in [(None, combined(BoolOp::Or, permissive))].into_iter().chain(restrictive) {
+                    if !all.contains(&condition) {
+                        all.push(condition);
+                    }
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// The condition with this object id, with the policies of the tables in its subqueries.
+    fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
+        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;
+        let parsed =
+            parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?.pop().ok_or_else(gone)?;
+        let query = rupg_analyze::analyze(&parsed.node, self.runtime, &Params::default())?;
+        let mut query = crate::compat::wait_policy::restore(query, &parsed.node, self.names.catalog())?;
+        let mut condition = query.relations.pop().and_then(|view| view.subquery?.filter).ok_or_else(gone)?;
+        // The first two entries are the hidden view and the policy's own table.
+        for mut perm in query.perms.into_iter().skip(2) {
+            if perm.check_as == view.oid {
+                perm.check_as = through.unwrap_or(0);
+            }
+            self.perms.push(perm);
+        }
+        self.funcs.extend(query.funcs);
+        if self.expanding.contains(&table) && tree::has_subquery(&condition) {
+            let message = format!("infinite recursion detected in policy for relation \"{}\"", self.table_name(table));
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        self.expanding.push(table);
+        self.subqueries(&mut condition, through)?;
+        self.expanding.pop();
+        Ok(condition)
+    }
+}
+
+/// AND or OR of any number of conditions.
+fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
+    match parts.len() {
+        0 => Expr::new(ExprKind::Const(Value::Bool(op == BoolOp::And)), BOOL),
+        1 => parts.remove(0),
+        _ => Expr::new(ExprKind::Bool(op, parts), BOOL),
+    }
+}
+
+/// Joins the relation `at` with a new gate.
+fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
+    fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
+        match item {
+            FromItem::Relation(known) => (*known == at).then_some(item),
+            FromItem::Join(join) => find(&mut join.left, at).or_else(|| find(&mut join.right, at)),
+        }
+    }
+    let mut on = combined(BoolOp::And, conditions.into_iter().map(|(_, condition)| condition).collect());
+    on.each_mut(0, &mut |expr, depth| {
+        if let ExprKind::Var(var) = &mut expr.kind
+            && var.levels_up == depth
+        {
+            var.relation = at;
+        }
+        false
+    });
+    let item = query.from.iter_mut().find_map(|item| find(item, at));
+    *item.ok_or_else(|| Error::internal("a table with row security stands outside of FROM"))? =
+        FromItem::Join(Box::new(Join {
+            kind: JoinKind::Inner,
+            left: FromItem::Relation(at),
+            right: FromItem::Relation(query.relations.len()),
+            on: Some(on),
+            using: Vec::new(),
+            plain_using: true,
+            alias: None,
+            using_alias: None,
+            merged: Vec::new(),
+            columns: Vec::new(),
+            aliases: Vec::new(),
+            sources: Vec::new(),
+        }));
+    query.relations.push(Gate::relation());
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! The body of a function in SQL: its statements, and their analysis for the argument types of a call.
+
+use std::cell::Cell;
+
+use rupg_analyze::{Env, Query, Script};
+use rupg_common::{Error, Result};
+use rupg_sql::{Lexer, nodes::Node, token};
+use rupg_types::Value;
+
+use crate::{
+    Statement,
+    analyze::{
+        compat::{column_privileges, utility_parameters},
+        objects::is_sorted_cast,
+        privileges::Authorship,
+    },
+    catalog::thread_types,
+    compat::{source, wait_policy},
+    functions::c_collation,
+    oids::PG_CATALOG,
+    parse::parsed::parse,
+    runtime::Runtime,
+};
+
+/// The parsed body of a function.
+pub(crate) struct SqlBody {
+    function: u32,
+    pub script: Script,
+    /// An analysed statement has a literal such as `'today'`, which PostgreSQL reads anew for each statement of the client.
+    pub has_time_literal: Cell<bool>,
+}
+
+impl SqlBody {
+    pub(crate) fn new(function: u32, runtime: &Runtime<'_>) -> Result<Self> {
+        let mut script = script(runtime, function)?;
+        script.statements.iter_mut().for_each(|(node, _)| _ = c_collation::mark(node));
+        Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
+    }
+
+    /// Analyses the query or write at a position. 42501.
+    pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
+        runtime.has_read_time.set(false);
+        let query = self.script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
+            true => with_outer_query(runtime, self.function)?.analyze(runtime, types, at),
+            false => Err(error),
+        });
+        self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
+        let query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
+        let query = wait_policy::restore(query, &self.script.statements[at].0, runtime.shared_names()?.catalog())?;
+        let authorship = if self.script.src().is_empty() { Authorship::StandardBody } else { Authorship::User };
+        Statement::of_function(query, &authorship, runtime)
+    }
+}
+
+impl Statement {
+    /// The statement of a query that rupg has analysed for a function, with the current user's policies. 42501.
+    pub(crate) fn of_function(mut query: Query, authorship: &Authorship, runtime: &Runtime<'_>) -> Result<Self> {
+        let names = runtime.shared_names()?;
+        column_privileges::omit_defaults(&mut query, None, names, runtime);
+        let statement = Statement::settled_on(query, names, runtime, None, authorship)?;
+        statement.check_privileges().map(|()| statement)
+    }
+}
+
+/// The statements of a function in SQL. `RETURN x` becomes `SELECT x`, because only a statement lists the privileges that it needs.
+fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
+    let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
+    let source = known.and_then(|known| source::sql_body(known, runtime));
+    // A body in a string resolves its names by the caller's search path. rupg would take the creator's.
+    let mut path =
+        Vec::from_iter(runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::own::NAMESPACE));
+    if !path.contains(&PG_CATALOG) {
+        path.insert(0, PG_CATALOG);
+    }
+    // The expressions of an index have no caller's path.
+    let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
+        && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
+    if source.is_none()
+        && !has_other_path
+        && let Some(script) = rupg_analyze::function_script(runtime, function)?
+    {
+        return Ok(script);
+    }
+    let mut names = crate::Names::clone(runtime.shared_names()?);
+    names.catalog_mut().alter_function(function, |known| {
+        let Some(body) = &mut known.body else { return };
+        if let Some(text) = with_atomic_body(&body.text) {
+            body.text = text;
+        }
+        if has_other_path {
+            body.path = path;
+        }
+        if let Some(source) = source {
+            known.src = source;
+        }
+    })?;
+    let script =
+        thread_types::restoring(|| rupg_analyze::function_script(&Runtime::naming(runtime.facts, &names), function))?;
+    script.ok_or_else(|| Error::internal("a function in SQL without statements"))
+}
+
+/// The statements of a function, with a query around the last statement. That query can cast all columns.
+fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
+    let mut script = script(runtime, function)?;
+    if let Some((last, _)) = script.statements.last_mut()
+        && let Some(mut outer) = parse("SELECT * FROM (SELECT) AS result")?.pop()
+        && let Node::SelectStmt(select) = &mut outer.node
+        && let [Some(Node::RangeSubselect(from))] = &mut select.fromClause[..]
+    {
+        from.subquery = Some(last.clone());
+        *last = outer.node;
+    }
+    Ok(script)
+}
+
+/// A CREATE FUNCTION with BEGIN ATOMIC in the place of RETURN. That word may also be a name, so the parser decides.
+fn with_atomic_body(text: &str) -> Option<String> {
+    let mut lexer = Lexer::new(text);
+    let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));
+    let words = tokens.filter(|word| word.kind == token::RETURN);
+    let mut texts =
+        words.map(|word| format!("{} BEGIN ATOMIC SELECT {}\n; END", &text[..word.start], &text[word.end..]));
+    texts.find(|text| parse(text).is_ok())
+}
+
+/// A utility statement of a function in SQL. CREATE TABLE AS gets the values of the function's arguments.
+pub(crate) fn with_arguments(
+    runtime: &Runtime<'_>,
+    function: u32,
+    text: &str,
+    (types, values): (&[u32], &[Value]),
+) -> Result<String> {
+    let Some(source) = utility_parameters::query_of(text).filter(|_| !values.is_empty()) else {
+        return Ok(text.to_owned());
+    };
+    let mut script = script(runtime, function)?;
+    script.statements.insert(0, (source.clone(), text.to_owned()));
+    let query = script.analyze(runtime, types, 0)?.unwrap_or_default();
+    let arguments = utility_parameters::resolve(source.clone(), &query, values);
+    utility_parameters::substitute(text, source, &arguments, runtime)
+}

@@ -1,0 +1,179 @@
+//! Tables and sequences of FlareDB among the names of a statement.
+
+use rupg_catalog::{Column, NewRelation};
+use rupg_common::Result;
+use rupg_types::oid;
+
+use crate::{
+    Facts, Names,
+    catalog::{
+        aliases,
+        names::{NewColumn, Unique},
+        types,
+    },
+    oids::{OWNER, oid_of},
+    parse::parsed::{parse, qualified, quoted},
+    runtime::Runtime,
+};
+
+impl Names {
+    /// Adds a sequence.
+    pub fn add_sequence(&mut self, id: u32, schema: &str, name: &str) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        let columns = [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)];
+        self.create_sequence(
+            oid_of(id),
+            (namespace, name),
+            columns.map(|(name, oid)| Column::new(name, oid, -1, 0)).into(),
+        )?;
+        self.note(namespace, schema, name)
+    }
+
+    /// Adds a table, which has this id in FlareDB's catalog. `uniques` has its primary key, on which GROUP BY relies, and what else the statement may name.
+    pub fn add_table(&mut self, id: u32, name: (&str, &str), columns: &[NewColumn], uniques: &[Unique]) -> Result<()> {
+        self.add(id, name, (columns, uniques), None)
+    }
+
+    /// The same for a table whose rows are in its partitions. `by` is what stands behind PARTITION BY.
+    pub fn add_partitioned(
+        &mut self,
+        id: u32,
+        name: (&str, &str),
+        columns: &[NewColumn],
+        uniques: &[Unique],
+        by: &str,
+    ) -> Result<()> {
+        self.add(id, name, (columns, uniques), Some(by))
+    }
+
+    fn add(
+        &mut self,
+        id: u32,
+        (schema, name): (&str, &str),
+        (columns, uniques): (&[NewColumn], &[Unique]),
+        by: Option<&str>,
+    ) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        self.before_tables();
+        let column = |column: &NewColumn| {
+            let collation = types::row(column.oid).map_or(0, |row| row.collation);
+            Column::new(column.name.as_str(), column.oid, column.type_mod, collation)
+        };
+        let new = NewRelation {
+            namespace,
+            name: name.to_owned(),
+            owner: OWNER,
+            columns: columns.iter().map(column).collect(),
+        };
+        let others = self.catalog().next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid_of(id));
+        if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
+            self.make(&self.definition((schema, name), columns, by))?;
+        } else {
+            catalog.create_table(new)?;
+        }
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(others);
+        self.forget_types();
+        self.note(namespace, schema, name)?;
+        let table = qualified(schema, name);
+        for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
+            self.catalog_mut().set_next_oid(unique.oid);
+            self.make(definition)?;
+        }
+        for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
+            // A primary key first makes a NOT NULL constraint for each of its columns.
+            let before = if unique.primary { unique.columns.len() as u32 } else { 0 };
+            self.catalog_mut().set_next_oid(unique.oid - before);
+            let of: Vec<String> = unique.columns.iter().map(|at| quoted(&columns[*at].name)).collect();
+            let (name, of) = (quoted(&unique.name), of.join(", "));
+            let kind = if unique.primary { "PRIMARY KEY" } else { "UNIQUE" };
+            let deferral = if unique.deferrable { " DEFERRABLE" } else { "" };
+            self.extend(&match unique.constraint {
+                true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({of}){deferral}"),
+                false => format!("CREATE UNIQUE INDEX {name} ON {table} ({of})"),
+            })?;
+        }
+        self.catalog_mut().set_next_oid(others);
+        for column in columns {
+            if let Some(default) = &column.default {
+                let column = quoted(&column.name);
+                self.extend(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+            }
+        }
+        for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
+            self.catalog_mut().set_identity(oid_of(id), number, if always { b'a' } else { b'd' })?;
+        }
+        Ok(())
+    }
+
+    /// Gives a table that is being added a key or a default. Any other statement copies the catalog, so n tables would take n² steps.
+    fn extend(&mut self, text: &str) -> Result<()> {
+        // An alias may mean one of the tables that `before_tables` lacks.
+        if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty()) {
+            let (before, facts) = (self.before_tables(), Facts::without_path());
+            let runtime = Runtime::naming(&facts, &before);
+            if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
+                return Ok(());
+            }
+        }
+        self.make(text)
+    }
+
+    /// Adds a CHECK of a table; `expr` is its condition.
+    pub fn add_constraint(
+        &mut self,
+        (schema, table): (&str, &str),
+        (name, expr): (&str, &str),
+        oid: u32,
+    ) -> Result<()> {
+        let others = self.catalog().next_oid();
+        self.catalog_mut().set_next_oid(oid);
+        let made = format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
+        self.make(&made)?;
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
+    }
+
+    /// Adds an index that a statement makes.
+    pub fn add_index(&mut self, oid: u32, statement: &str) -> Result<()> {
+        let others = self.catalog().next_oid();
+        self.catalog_mut().set_next_oid(oid);
+        self.make(statement)?;
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
+    }
+
+    /// Runs bound statements that make or change objects.
+    pub(crate) fn make(&mut self, text: &str) -> Result<()> {
+        self.add_aliases(text)?;
+        let facts = Facts::without_path().with_markers(text);
+        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
+    }
+
+    /// Ends the adding of tables and objects. Afterwards only a statement's own expressions have locations.
+    pub fn finish(mut self) -> Result<Self> {
+        crate::compat::stored_locations::remove(self.catalog_mut())?;
+        Ok(self)
+    }
+
+    /// There is no schema `public` any more.
+    pub fn drop_public(&mut self) -> Result<()> {
+        self.make("DROP SCHEMA public")
+    }
+
+    /// The statement that makes a table with generated columns, or a partitioned one.
+    fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
+        let facts = Facts::without_path();
+        let runtime = Runtime::naming(&facts, self);
+        let column = |column: &NewColumn| {
+            let generated = column.generated.as_ref();
+            let generated = generated.map_or_else(String::new, |expr| format!(" GENERATED ALWAYS AS ({expr}) STORED"));
+            format!("{} {}{generated}", quoted(&column.name), types::shown_with(column.oid, column.type_mod, &runtime))
+        };
+        let columns: Vec<String> = columns.iter().map(column).collect();
+        let by = by.map_or_else(String::new, |by| format!(" PARTITION BY {by}"));
+        format!("CREATE TABLE {} ({}){by}", qualified(schema, name), columns.join(", "))
+    }
+}

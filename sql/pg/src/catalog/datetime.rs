@@ -1,0 +1,87 @@
+//! Time zones, and the text of dates and timestamps where no statement is.
+
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
+
+use rupg_types::{DateFormat, Value, date_out, timestamp_out, timestamptz_out, tz};
+
+/// A time zone: a name of the IANA data, a distance from UTC, or POSIX rules (`EST5EDT`).
+#[derive(Clone)]
+pub struct Zone(Arc<tz::Zone>);
+
+impl Zone {
+    /// The zone of a name in any case, as `pg_tzset` finds it; `None` for no zone, and for one that counts leap seconds.
+    pub fn named(name: &str) -> Option<Zone> {
+        tz::load(name).filter(|zone| zone.acceptable()).map(Zone)
+    }
+    /// UTC.
+    pub fn utc() -> Zone {
+        static UTC: OnceLock<Zone> = OnceLock::new();
+        UTC.get_or_init(|| Zone::named("UTC").expect("the data has UTC")).clone()
+    }
+    /// The name as SHOW shows it: `Europe/Vienna`, `<+05:30>-05:30`.
+    pub fn name(&self) -> &str {
+        self.0.name()
+    }
+    /// Seconds east of UTC at a time, which is in seconds since 1970.
+    pub fn offset_at(&self, seconds: i64) -> i32 {
+        rupg_types::TimeZone::at(&*self.0, seconds).0
+    }
+    pub(crate) fn rules(&self) -> Arc<tz::Zone> {
+        Arc::clone(&self.0)
+    }
+}
+
+impl fmt::Debug for Zone {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.name())
+    }
+}
+
+impl PartialEq for Zone {
+    fn eq(&self, other: &Zone) -> bool {
+        self.name() == other.name()
+    }
+}
+
+/// The output function of a date, timestamp or timestamptz; nothing for other values, and for times before 4714 BC.
+pub fn show(value: &Value, format: DateFormat, zone: &Zone, out: &mut String) {
+    let mut text = Vec::with_capacity(32);
+    let shown = match value {
+        Value::Date(days) => {
+            date_out(*days, format, &mut text);
+            Ok(())
+        }
+        Value::Timestamp(micros) => timestamp_out(*micros, format, &mut text),
+        Value::TimestampTz(micros) => timestamptz_out(*micros, format, &*zone.0, &mut text),
+        _ => Ok(()),
+    };
+    debug_assert!(shown.is_ok());
+    out.push_str(&String::from_utf8_lossy(&text));
+}
+
+#[cfg(test)]
+mod tests {
+    use rupg_types::TimeZone;
+
+    use super::*;
+
+    #[test]
+    fn clocks_go_forward_and_back() {
+        let vienna = Zone::named("europe/vienna").unwrap();
+        assert_eq!(vienna.name(), "Europe/Vienna");
+        assert_eq!((vienna.0.at(1_711_846_799).0, vienna.0.at(1_711_846_800).0), (3600, 7200));
+    }
+
+    #[test]
+    fn zones_may_be_written_as_posix_writes_them() {
+        for (name, east) in [("<+05:30>-05:30", 19_800), ("UTC+3", -10_800), ("-04:15", 15_300), ("GMT", 0)] {
+            assert_eq!(Zone::named(name).map(|zone| zone.0.at(0).0), Some(east), "{name}");
+        }
+        for wrong in ["Nowhere/Land", "UTC--3", "XYZ+3:00:30"] {
+            assert_eq!(Zone::named(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! What a function may know of its session. Plain data: it crosses threads.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use rupg_types::{DateFormat, IntervalStyle};
+
+use crate::{
+    Zone,
+    catalog::{authority::Authority, languages},
+};
+
+/// The PostgreSQL whose behaviour this is, as `server_version` says it.
+pub const SERVER_VERSION: &str = "15.0";
+/// The same as a number.
+pub const SERVER_VERSION_NUM: &str = "150000";
+/// What `version()` answers; drivers parse the number after `PostgreSQL`.
+pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
+
+/// The clock of a session. Times are microseconds since 2000-01-01 UTC.
+pub trait SessionClock: std::fmt::Debug + Send + Sync {
+    /// `clock_timestamp()`.
+    fn now(&self) -> i64;
+    /// The time of the last [`SessionClock::start_statement`].
+    fn statement_start(&self) -> i64;
+    /// Records that a statement of the client begins.
+    fn start_statement(&self);
+}
+
+/// Settings, names and times of a session, as of one statement.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    /// `TimeZone`.
+    pub zone: Zone,
+    /// `DateStyle`.
+    pub date_format: DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+    /// `extra_float_digits`: above 0 the shortest text that reads back as the same float.
+    pub extra_float_digits: i32,
+    /// `bytea_output = escape`.
+    pub bytea_escape: bool,
+    /// `default_text_search_config`, as [`languages::named`] gives it.
+    pub text_search: &'static str,
+    /// The user.
+    pub user: User,
+    /// The database.
+    pub database: String,
+    /// The schemas of `search_path` that exist, with `pg_catalog` only where that is not the first.
+    pub schemas: Vec<String>,
+    /// When the transaction began, in microseconds since 2000-01-01 UTC.
+    pub transaction_start: i64,
+    /// `None` outside of a session, where the time stands at `transaction_start`.
+    pub clock: Option<Arc<dyn SessionClock>>,
+    /// What stands for a process id.
+    pub pid: i32,
+    /// `check_function_bodies`: what a new function says must stand.
+    pub check_bodies: bool,
+    /// Settings with a point in their names that were set: those of extensions, and the client's own.
+    pub extensions: Arc<BTreeMap<String, String>>,
+}
+
+impl Default for Facts {
+    fn default() -> Self {
+        Facts {
+            zone: Zone::utc(),
+            date_format: DateFormat::ISO_MDY,
+            interval_style: IntervalStyle::Postgres,
+            extra_float_digits: 1,
+            bytea_escape: false,
+            text_search: languages::DEFAULT,
+            user: User::default(),
+            database: "postgres".to_owned(),
+            schemas: vec!["public".to_owned()],
+            transaction_start: 0,
+            clock: None,
+            pid: 0,
+            check_bodies: false,
+            extensions: Arc::default(),
+        }
+    }
+}
+
+/// The settings of dates and times, which a function may change while its statement runs.
+#[derive(Clone, Debug)]
+pub struct DateSettings {
+    /// `TimeZone`.
+    pub zone: Zone,
+    /// `DateStyle`.
+    pub date_format: DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+}
+
+/// The user of a statement.
+#[derive(Clone, Debug)]
+pub struct User {
+    /// `current_user`.
+    pub current: Arc<str>,
+    /// `session_user`.
+    pub session: Arc<str>,
+    /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
+    pub authority: Option<Arc<dyn Authority>>,
+    /// [`Facts::schemas`] is a session's search path. Otherwise a string body is read with the path of its creation.
+    pub has_search_path: bool,
+}
+
+impl User {
+    /// The user that `authority` answers for.
+    pub fn of(authority: Arc<dyn Authority>) -> Self {
+        User {
+            current: authority.user_name().into(),
+            session: authority.session_user_name().into(),
+            authority: Some(authority),
+            has_search_path: true,
+        }
+    }
+}
+
+impl Default for User {
+    fn default() -> Self {
+        static POSTGRES: LazyLock<Arc<str>> = LazyLock::new(|| "postgres".into());
+        User { current: Arc::clone(&POSTGRES), session: Arc::clone(&POSTGRES), authority: None, has_search_path: false }
+    }
+}

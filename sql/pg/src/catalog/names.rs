@@ -1,0 +1,286 @@
+//! What the names of a statement mean: the tables and sequences that it can read, as the analyser behind the door wants them.
+//!
+//! The oid of a relation hangs on its id in FlareDB's catalog alone ([`oid_of`]); clients see the same. The crates behind the door keep each
+//! row type that they are told of for good. [`Names::relation`] tells which object an oid means.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, LazyLock, OnceLock},
+};
+
+use rupg_catalog::{Catalog, Column, Language, NewRelation, RelKind, SequenceData, SequenceInfo};
+use rupg_common::{Error, Result};
+use rupg_pgcatalog::builtin::SessionType;
+use rupg_types::oid;
+
+use crate::{
+    catalog::{aliases, languages, session_types, thread_types::TypeList},
+    oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, object_of, oid_of},
+};
+
+/// `pg_proc.oid` of what PostgreSQL runs PL/pgSQL by: clients tell by them that users may write functions in it.
+const PLPGSQL_FUNCTIONS: [u32; 3] = [13_560, 13_561, 13_562];
+/// The relations and objects of one or more statements. Made once, then only read.
+#[derive(Clone, Debug, Default)]
+pub struct Names {
+    catalog: Arc<Catalog>,
+    relations: BTreeMap<u32, (String, String)>,
+    /// Types and functions of the catalog, once somebody asks.
+    types: OnceLock<TypeList>,
+    /// The names before the tables that were added last.
+    before_tables: Option<Arc<Names>>,
+    /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
+    c_columns: BTreeSet<(u32, usize)>,
+}
+
+/// A column of a new table.
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    /// Its name.
+    pub name: String,
+    /// `atttypid`.
+    pub oid: u32,
+    /// `atttypmod`.
+    pub type_mod: i32,
+    /// DEFAULT, an SQL expression. It may name sequences that are known already.
+    pub default: Option<String>,
+    /// GENERATED … AS IDENTITY: whether it is ALWAYS.
+    pub identity: Option<bool>,
+    /// GENERATED ALWAYS AS (…) STORED: the expression.
+    pub generated: Option<String>,
+}
+
+/// A unique constraint or index of a table. Rows are not held to it here: ON CONFLICT names it.
+#[derive(Clone, Debug)]
+pub struct Unique {
+    /// The index's oid; behind it is that of its constraint.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// Positions of its columns.
+    pub columns: Vec<usize>,
+    /// A constraint, not an index alone.
+    pub constraint: bool,
+    /// The primary key.
+    pub primary: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+    /// The statement that makes it, for an index over expressions or of some rows; the rest says nothing then.
+    pub definition: Option<String>,
+}
+
+/// The types and functions of a statement, with the aggregates that FlareDB replaces.
+pub(crate) fn type_list(mut types: Vec<SessionType>) -> TypeList {
+    types.extend(crate::catalog::regression::aggregates(crate::oids::OWN_FUNCTIONS));
+    types.into()
+}
+
+impl Names {
+    /// No relation yet.
+    pub fn new() -> Self {
+        static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| Names::first().catalog);
+        Names { catalog: Arc::clone(&FIRST), ..Names::default() }
+    }
+    /// What every database has, and the crates behind the door do not have by themselves.
+    fn first() -> Self {
+        let mut catalog = Catalog::new();
+        let others = catalog.next_oid();
+        catalog.set_next_oid(rupg_plpgsql::PLPGSQL_LANGUAGE);
+        let (name, owner) = ("plpgsql".to_owned(), OWNER);
+        let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
+        let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };
+        // Nothing has the names yet.
+        drop(catalog.create_language(language));
+        catalog.set_next_oid(handler);
+        for (name, argument, gives) in [
+            ("plpgsql_call_handler", None, oid::LANGUAGE_HANDLER),
+            ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
+            ("plpgsql_validator", Some(oid::OID), oid::VOID),
+        ] {
+            let function = languages::function_in_c((name, "plpgsql"), Vec::from_iter(argument), gives);
+            drop(catalog.create_function(function, &[]));
+        }
+        catalog.set_next_oid(INFORMATION_SCHEMA);
+        drop(catalog.create_schema(INFORMATION_SCHEMA_NAME, OWNER));
+        let mut names = Names { catalog: Arc::new(catalog), ..Names::default() };
+        languages::add(names.catalog_mut()).expect("nothing has the names of the languages yet");
+        names.catalog_mut().set_next_oid(others);
+        names
+    }
+
+    /// Adds the [alias schemas](aliases) of a bound text.
+    pub fn add_aliases(&mut self, text: &str) -> Result<()> {
+        for id in aliases::ids(text) {
+            if self.catalog.schema(aliases::namespace(id)).is_none() {
+                let (others, catalog) = (self.catalog.next_oid(), self.catalog_mut());
+                catalog.set_next_oid(aliases::namespace(id));
+                catalog.create_schema(&aliases::schema(id), OWNER)?;
+                catalog.set_next_oid(others);
+                self.types.take();
+            }
+        }
+        Ok(())
+    }
+
+    /// Names with which the deparser writes the alias schemas that these have. The object `except` stays in its real schema.
+    pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<Names> {
+        let mut names = self.clone();
+        let alias = |oid: u32| {
+            let id = object_of(oid).filter(|id| Some(*id) != except)?;
+            Some((oid, self.catalog.schema(aliases::namespace(id))?.oid))
+        };
+        for (oid, namespace) in self.catalog.functions().filter_map(|function| alias(function.oid)) {
+            names.catalog_mut().alter_function(oid, |function| function.namespace = namespace)?;
+        }
+        for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
+            names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
+        }
+        names.forget_types();
+        Ok(names)
+    }
+
+    pub(crate) fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+    /// To change what is no type and no function.
+    pub(crate) fn catalog_mut(&mut self) -> &mut Catalog {
+        Arc::make_mut(&mut self.catalog)
+    }
+    pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
+        (self.catalog, self.before_tables) = (Arc::new(catalog), None);
+        self.types.take();
+    }
+
+    /// These names without the tables that were added since the last other change.
+    pub(crate) fn before_tables(&mut self) -> Arc<Names> {
+        let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
+        Arc::clone(self.before_tables.insert(known))
+    }
+
+    /// Hides types and functions from the analyser, until the next [`Names::set_catalog`].
+    pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
+        let mut types = session_types::of(&self.catalog, false);
+        types.retain(|known| !is_hidden(known));
+        self.types = type_list(types).into();
+    }
+
+    /// The catalog has other types than when they were looked up.
+    pub(crate) fn forget_types(&mut self) {
+        self.types.take();
+    }
+    /// Types and functions that PostgreSQL does not have by itself.
+    pub(crate) fn types(&self) -> &TypeList {
+        self.types.get_or_init(|| type_list(session_types::of(&self.catalog, false)))
+    }
+
+    /// Tables, with their oids here.
+    pub fn tables(&self) -> impl Iterator<Item = u32> {
+        let is_table = |kind| matches!(kind, RelKind::Table | RelKind::Partitioned);
+        let tables = self.catalog.relations().filter(move |relation| is_table(relation.kind));
+        tables.map(|relation| relation.oid).filter(|oid| id_of(*oid).is_some() && self.relations.contains_key(oid))
+    }
+
+    /// ROWS of a user's set-returning function.
+    pub fn function_rows(&self, function: u32) -> Option<f64> {
+        self.catalog.function(function).map(|known| f64::from(known.rows))
+    }
+
+    /// The ids of the functions, types, views and schemas of users.
+    pub fn object_ids(&self) -> BTreeSet<u32> {
+        let catalog = &self.catalog;
+        let oids = catalog.functions().map(|row| row.oid).chain(catalog.types().map(|row| row.oid));
+        oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
+    }
+
+    /// A view or a policy reads a relation of this name. The analyser would give it a transition table in that relation's place.
+    pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
+        let mut read = self.catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
+        name.starts_with("pg_")
+            || read.any(|row| self.catalog.relation(row.referenced.oid).is_some_and(|relation| relation.name == name))
+    }
+
+    /// An oid means the object of this name.
+    pub(crate) fn call(&mut self, oid: u32, schema: &str, name: &str) {
+        self.relations.insert(oid, (schema.to_owned(), name.to_owned()));
+    }
+
+    /// The schema and name of the object that an oid of this catalog means.
+    pub fn relation(&self, oid: u32) -> Option<(&str, &str)> {
+        self.relations.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
+    }
+
+    pub(crate) fn namespace(&mut self, schema: &str) -> Result<u32> {
+        match self.catalog.schema_by_name(schema) {
+            _ if schema == "public" => Ok(PUBLIC),
+            _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
+            Some(known) => Ok(known.oid),
+            None => self.catalog_mut().create_schema(schema, OWNER),
+        }
+    }
+
+    /// Adds a schema, if it is not there: that of temporary objects.
+    pub fn add_schema(&mut self, schema: &str) -> Result<()> {
+        self.namespace(schema).map(drop)
+    }
+
+    /// Adds the name of a relation that statements only speak of: `regclass` finds and shows it. Nothing happens where there is one of that name.
+    pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
+            return Ok(());
+        }
+        // The one kind of relation that has no type of its rows.
+        self.create_sequence(oid, (namespace, name), Vec::new())
+    }
+
+    /// Adds a sequence. Its options and its values are FlareDB's business.
+    pub(crate) fn create_sequence(
+        &mut self,
+        oid: u32,
+        (namespace, name): (u32, &str),
+        columns: Vec<Column>,
+    ) -> Result<()> {
+        self.before_tables = None;
+        let others = self.catalog.next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid);
+        let new = NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns };
+        let (ty, data) = (oid::INT8, SequenceData::new(1));
+        let info = SequenceInfo { ty, start: 1, increment: 1, max: 1, min: 1, cache: 1, cycle: false, file: oid, data };
+        catalog.create_sequence(new, info)?;
+        catalog.set_next_oid(others);
+        Ok(())
+    }
+
+    /// A sequence goes with a column of a table: its place from 1.
+    pub fn own_sequence(&mut self, (schema, name): (&str, &str), table: u32, column: i16) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|known| known.oid) else {
+            return Ok(());
+        };
+        self.catalog_mut().set_sequence_owner(sequence, oid_of(table), column);
+        Ok(())
+    }
+
+    /// The relation with this name is that of FlareDB, too.
+    pub(crate) fn note(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
+        let found = self.catalog.relation_by_name(namespace, name);
+        let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
+        self.call(oid, schema, name);
+        Ok(())
+    }
+
+    /// The view with this oid has a boolean option on: `security_barrier`, `security_invoker`.
+    pub fn view_has_option(&self, view: u32, option: &str) -> bool {
+        self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
+    }
+
+    /// Gives the collation "C" to the visible column at a position, from 0, of the table with this id.
+    pub fn set_c_collation(&mut self, id: u32, at: usize) {
+        self.c_columns.insert((oid_of(id), at));
+    }
+
+    pub(crate) fn has_c_collation(&self, relation: u32, at: usize) -> bool {
+        self.c_columns.contains(&(relation, at))
+    }
+}

@@ -1,0 +1,154 @@
+//! What users have made, in the form in which the crates behind the door look it up.
+
+use rupg_catalog::{Catalog, FIRST_NORMAL_OID, Function, Operator, RangePart, Type};
+use rupg_pgcatalog::builtin::{self, SessionType};
+
+use crate::{
+    catalog::{aliases, domain_checks},
+    extensions::base_type,
+    oids::{C, SQL, object_of},
+};
+
+/// The types, functions and operators of a catalog as the crates behind the door look them up: to be run, or to be shown as they are.
+pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
+    let user = |oid: u32| oid >= FIRST_NORMAL_OID;
+    let mut all: Vec<SessionType> =
+        catalog.types().filter(|row| user(row.oid)).filter_map(|row| session_type(catalog, row)).collect();
+    // A range's constructors come with it.
+    let made_with: Vec<u32> = catalog
+        .depends()
+        .iter()
+        .filter(|row| row.object.class == rupg_catalog::PG_PROC && row.kind == rupg_catalog::DepKind::Internal)
+        .map(|row| row.object.oid)
+        .collect();
+    let functions = catalog.functions().filter(|function| user(function.oid) && !made_with.contains(&function.oid));
+    all.extend(functions.map(|row| SessionType::Function(function(catalog, row, shown))));
+    all.extend(catalog.operators().map(operator));
+    all.extend(catalog.aggregates().map(|row| {
+        SessionType::Aggregate(builtin::SessionAggregate {
+            fnoid: row.function,
+            kind: row.kind,
+            ndirect: row.ndirect,
+            transfn: row.transfn,
+            finalfn: row.finalfn,
+            finalextra: row.finalextra,
+            sortop: row.sortop,
+            transtype: row.transtype,
+            initval: row.initval.clone(),
+        })
+    }));
+    base_type::catalog::complete(&mut all, catalog);
+    all.iter_mut().for_each(domain_checks::use_overrides);
+    add_aliases(&mut all, catalog, shown);
+    all
+}
+
+/// Repeats functions and operators in their [alias schemas](aliases). A look-up by oid finds the earlier row.
+fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
+    let alias = |oid: u32, real: u32| {
+        Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
+    };
+    let operators = Vec::from_iter(all.iter().filter_map(|known| {
+        let SessionType::Operator(row) = known else { return None };
+        // The comparisons of a text type have built-in oids.
+        let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
+        Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
+    }));
+    all.extend(operators);
+    all.extend(catalog.functions().filter_map(|row| {
+        let namespace = alias(row.oid, row.namespace)?;
+        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function(catalog, row, shown) }))
+    }));
+}
+
+fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::SessionFunction {
+    let Function {
+        oid, namespace, lang, strict, retset, volatile, cost, leakproof, kind, rettype, nargdefaults, ..
+    } = *function;
+    builtin::SessionFunction {
+        oid,
+        name: function.name.clone(),
+        namespace,
+        // Of what a function in SQL says, too, the session runs the statements: rupg would take other functions for those of `own`.
+        // Functions in C are those of extensions.
+        lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
+        strict,
+        retset,
+        volatile,
+        cost,
+        leakproof,
+        kind,
+        rettype,
+        argtypes: function.argtypes.clone(),
+        allargtypes: function.allargtypes.clone(),
+        argmodes: function.argmodes.clone(),
+        argnames: function.argnames.clone(),
+        variadic: rupg_exec::variadic_type(catalog, function),
+        argdefaults: function.argdefaults.clone(),
+        nargdefaults,
+        src: if matches!(lang, INTERNAL | C) { function.src.clone() } else { String::new() },
+    }
+}
+
+fn operator(row: &Operator) -> SessionType {
+    SessionType::Operator(builtin::SessionOperator {
+        oid: row.oid,
+        name: row.name.clone(),
+        namespace: row.namespace,
+        kind: row.kind,
+        can_merge: row.can_merge,
+        can_hash: row.can_hash,
+        left: row.left,
+        right: row.right,
+        result: row.result,
+        commutator: row.commutator,
+        negator: row.negator,
+        code: row.code,
+    })
+}
+
+/// `pg_language.oid` of functions of the server.
+const INTERNAL: u32 = 12;
+fn session_type(catalog: &Catalog, row: &Type) -> Option<SessionType> {
+    let array = catalog.type_by_oid(row.array)?;
+    let (oid, name, namespace) = (row.oid, row.name.clone(), row.namespace);
+    let (array, array_name) = (array.oid, array.name.clone());
+    if row.relation != 0 {
+        let relation = row.relation;
+        return Some(SessionType::Row(builtin::SessionRowType { oid, name, array, array_name, namespace, relation }));
+    }
+    if let Some(labels) = &row.labels {
+        let labels = labels.iter().map(|label| (label.oid, label.label.clone())).collect();
+        let uncommitted = Vec::new();
+        let made = builtin::SessionEnum { oid, name, array, array_name, namespace, labels, uncommitted };
+        return Some(SessionType::Enum(made));
+    }
+    if let Some(RangePart::Range(range)) = &row.range {
+        let multirange = catalog.type_by_oid(range.multirange)?;
+        let multirange_array = catalog.type_by_oid(multirange.array)?;
+        let cast = catalog.casts().find(|cast| cast.source == oid && cast.target == multirange.oid);
+        return Some(SessionType::Range(builtin::SessionRange {
+            oid,
+            name,
+            array,
+            array_name,
+            namespace,
+            subtype: range.subtype,
+            collation: range.collation,
+            align: range.align,
+            multirange: multirange.oid,
+            multirange_name: multirange.name.clone(),
+            multirange_namespace: multirange.namespace,
+            multirange_array: multirange_array.oid,
+            multirange_array_name: multirange_array.name.clone(),
+            constructors: range.constructors,
+            cast: cast.map_or(0, |cast| cast.oid),
+        }));
+    }
+    let domain = row.domain.as_ref()?;
+    let checks = catalog.constraints_of_domain(oid).filter(|check| check.kind == rupg_catalog::ConKind::Check);
+    let checks = checks.map(|check| (check.name.clone(), check.expr.clone().unwrap_or_default())).collect();
+    let (base, typmod, collation) = (domain.base, domain.typmod, domain.collation);
+    let rows = builtin::NewDomainRows { oid, name, array, array_name, namespace, base, typmod, collation };
+    Some(SessionType::Domain(builtin::SessionDomain { rows, not_null: domain.not_null, checks }))
+}

@@ -1,0 +1,151 @@
+//! The types and functions of users that rupg knows on this thread.
+//!
+//! rupg keeps one list for each thread, and a change of that list costs time for each entry. A running statement alternates row by row
+//! between its own list, those of its functions and stored expressions, and that of the codecs. So while a statement runs, lists that do
+//! not contradict each other are merged.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    marker::PhantomData,
+    sync::Arc,
+};
+
+use rupg_pgcatalog::builtin::{self, SessionType};
+
+/// Types, functions and operators. A list is recognised by its address. An earlier entry hides a later one with the same oid.
+pub(crate) type TypeList = Arc<[SessionType]>;
+
+/// Lists that are merged at most. A procedure that changes the schema in a loop brings a new one each time.
+const MAX_MERGED: usize = 256;
+
+thread_local! {
+    static INSTALLED: RefCell<Vec<TypeList>> = const { RefCell::new(Vec::new()) };
+    /// The address of the list in [`INSTALLED`] that was asked for last.
+    static LAST: Cell<usize> = const { Cell::new(0) };
+    static RETENTIONS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// While one exists, [`include()`] keeps what the thread knows already.
+pub(crate) struct Retention(PhantomData<*const ()>);
+
+impl Retention {
+    pub(crate) fn new() -> Self {
+        RETENTIONS.set(RETENTIONS.get() + 1);
+        Retention(PhantomData)
+    }
+}
+
+impl Drop for Retention {
+    fn drop(&mut self) {
+        RETENTIONS.set(RETENTIONS.get() - 1);
+    }
+}
+
+pub(crate) fn is_retained() -> bool {
+    RETENTIONS.get() > 0
+}
+
+fn address(list: &TypeList) -> usize {
+    list.as_ptr().addr()
+}
+
+/// The thread knows this list.
+pub(crate) fn has(list: &TypeList) -> bool {
+    INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
+}
+
+/// Has the thread know this list and no other.
+pub(crate) fn replace(list: &TypeList) {
+    if !INSTALLED.with_borrow(|lists| matches!(&lists[..], [only] if Arc::ptr_eq(only, list))) {
+        builtin::use_session_types(list.to_vec());
+        INSTALLED.set(vec![Arc::clone(list)]);
+    }
+    LAST.set(address(list));
+}
+
+/// Has the thread know at least this list.
+#[inline]
+pub(crate) fn include(list: &TypeList) {
+    if LAST.replace(address(list)) != address(list) && !has(list) {
+        install(list);
+    }
+}
+
+#[cold]
+fn install(list: &TypeList) {
+    let mut lists = INSTALLED.take();
+    lists.push(Arc::clone(list));
+    match (is_retained() && lists.len() <= MAX_MERGED).then(|| merge(&lists)).flatten() {
+        Some(merged) => {
+            builtin::use_session_types(merged);
+            INSTALLED.set(lists);
+        }
+        None => replace(list),
+    }
+}
+
+/// The entries of all lists. `None` if two lists have different versions of one object.
+fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
+    let (mut first, mut merged) = (BTreeMap::new(), Vec::new());
+    for (number, list) in lists.iter().enumerate() {
+        for entry in list.iter() {
+            let (owner, last_met, visible) = first.entry(key(entry)).or_insert((number, number, entry));
+            if *owner == number {
+                merged.push(entry.clone());
+            } else if std::mem::replace(last_met, number) != number && *visible != entry {
+                return None;
+            }
+        }
+    }
+    Some(merged)
+}
+
+/// The system table of an entry, its oid, and what tells its aliases apart.
+fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
+    match entry {
+        SessionType::Domain(domain) => (0, domain.rows.oid, 0, 0),
+        SessionType::Row(row) => (0, row.oid, 0, 0),
+        SessionType::Enum(row) => (0, row.oid, 0, 0),
+        SessionType::Range(row) => (0, row.oid, 0, 0),
+        SessionType::Function(row) => (1, row.oid, row.namespace, 0),
+        SessionType::Aggregate(row) => (2, row.fnoid, 0, 0),
+        SessionType::Operator(row) => (3, row.oid, row.namespace, row.left),
+    }
+}
+
+/// Runs `work`. If that replaces the list in use, as deparsing does, the list comes back.
+pub(crate) fn restoring<T>(work: impl FnOnce() -> T) -> T {
+    let before = INSTALLED.with_borrow(|lists| lists.iter().find(|list| address(list) == LAST.get()).cloned());
+    let result = work();
+    before.iter().for_each(|list| if has(list) { include(list) } else { replace(list) });
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row_type(oid: u32, name: &str) -> TypeList {
+        let (name, array_name) = (name.to_owned(), format!("_{name}"));
+        let row = builtin::SessionRowType { oid, name, array: oid + 1, array_name, namespace: 2200, relation: oid + 2 };
+        [SessionType::Row(row)].into()
+    }
+
+    #[test]
+    fn a_running_statement_keeps_its_types_unless_they_are_contradicted() {
+        let known = || [20_000, 30_000].map(|oid| builtin::type_by_oid(oid).map_or("", |row| row.name));
+        let (a, b, renamed) = (row_type(20_000, "a"), row_type(30_000, "b"), row_type(20_000, "c"));
+        include(&a);
+        include(&b);
+        assert_eq!(known(), ["", "b"]);
+        let _statement = Retention::new();
+        include(&a);
+        assert_eq!(known(), ["a", "b"]);
+        restoring(|| {
+            include(&renamed);
+            assert_eq!(known(), ["c", ""]);
+        });
+        assert_eq!(known(), ["a", ""]);
+    }
+}

@@ -1,0 +1,269 @@
+//! PostgreSQL's types: their rows in `pg_type`, and their text and binary forms.
+//!
+//! A value outside of this crate is either a [`Value`] or its binary form, PostgreSQL's own (`typsend`), which is also how tables keep
+//! the types that FlareDB has no representation of its own for.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    sync::{
+        Arc, OnceLock, PoisonError, RwLock, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use rupg_func::Session;
+use rupg_pgcatalog::builtin::{self, SessionType};
+use rupg_types::Value;
+
+use crate::{
+    Names,
+    catalog::{thread_types, thread_types::TypeList},
+    compat::fifteen,
+    extensions::base_type,
+    oids,
+    oids::object_of,
+};
+
+pub use rupg_pgcatalog::builtin::TypeRow;
+
+/// The types of users in one version of one database's catalog.
+pub struct TypeSet {
+    /// Unique and even.
+    id: u64,
+    database: u32,
+    names: Arc<Names>,
+    /// Without functions and operators. The order matters: the row of an extension's type hides a later row.
+    types: TypeList,
+    oids: BTreeSet<u32>,
+}
+
+/// The types of all sets. Values are also read outside of sessions, and after their type has been dropped.
+struct Registry {
+    /// The database of each type, and the form that was learned last.
+    types: Vec<(u32, SessionType)>,
+    /// The set that was learned last is the last one.
+    sets: Vec<Weak<TypeSet>>,
+}
+
+static REGISTRY: RwLock<Registry> = RwLock::new(Registry { types: Vec::new(), sets: Vec::new() });
+
+/// Returns the set that the running session sees; `None` outside of sessions.
+pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
+
+static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
+
+/// Grows with each new set and each change of the registry. Always odd, unlike the id of a set.
+static GENERATION: AtomicU64 = AtomicU64::new(1);
+
+thread_local! {
+    /// The result of [`all_learned`], with the registry's generation and the id of the session's set that it was made for.
+    static ALL_LEARNED: RefCell<Option<((u64, u64), TypeList)>> = const { RefCell::new(None) };
+}
+
+/// Has this thread know the types and functions of a statement, and no others.
+pub(crate) fn use_names(names: &Names) {
+    thread_types::replace(names.types());
+}
+
+pub(crate) fn use_types(types: Vec<SessionType>) {
+    thread_types::replace(&crate::catalog::names::type_list(types));
+}
+
+impl Names {
+    /// No relation, and the types that users have made in a database.
+    pub fn with_types(database: u32) -> Self {
+        find_set(|set| set.database == database).map_or_else(Names::new, |set| Names::clone(&set.names))
+    }
+}
+
+/// The oid and the name of a type; `None` for a function or an operator.
+fn identity(known: &SessionType) -> Option<(u32, &str)> {
+    match known {
+        SessionType::Domain(domain) => Some((domain.rows.oid, domain.rows.name.as_str())),
+        SessionType::Row(row) => Some((row.oid, row.name.as_str())),
+        SessionType::Enum(made) => Some((made.oid, made.name.as_str())),
+        SessionType::Range(range) => Some((range.oid, range.name.as_str())),
+        _ => None,
+    }
+}
+
+impl TypeSet {
+    /// The types of `names`, which are those of the database with this id.
+    pub fn new(database: u32, names: Names) -> Self {
+        let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
+        let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
+        let oids = types.iter().filter_map(identity).map(|(oid, _)| oid).collect();
+        TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
+    }
+
+    /// The set has a form of this type.
+    fn contains(&self, known: &SessionType) -> bool {
+        identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
+    }
+
+    /// The rows of the types that the object with this id consists of, each with the name that messages show.
+    pub fn rows(&self, id: u32) -> Vec<(&'static TypeRow, String)> {
+        thread_types::replace(&self.types);
+        let rows = oids::of_object(id).filter_map(builtin::type_by_oid);
+        rows.map(|row| (row, rupg_analyze::types::name(row.oid))).collect()
+    }
+}
+
+/// Adds a set to the registry. A session prefers the set that `lookup` returns.
+pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
+    SESSION_LOOKUP.get_or_init(|| lookup);
+    let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+    let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
+    live.push(Arc::clone(set));
+    // A dropped type is forgotten once its name is taken again.
+    let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
+    registry.types.retain(|(database, known)| {
+        let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
+        !set.contains(known) && (!is_replaced || live.iter().any(|other| other.contains(known)))
+    });
+    registry.types.extend(set.types.iter().map(|known| (set.database, known.clone())));
+    registry.sets = live.iter().map(Arc::downgrade).collect();
+    GENERATION.fetch_add(2, Ordering::Release);
+}
+
+fn session_set() -> Option<Arc<TypeSet>> {
+    SESSION_LOOKUP.get().and_then(|lookup| lookup())
+}
+
+/// The session's set if it `fits`, otherwise the last such set of the registry.
+fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
+    session_set().filter(|set| fits(set)).or_else(|| {
+        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+        registry.sets.iter().rev().filter_map(Weak::upgrade).find(|set| fits(set))
+    })
+}
+
+/// The names that have this type; any names for a type that no user has made.
+pub(crate) fn names_of(oid: u32) -> Option<Arc<Names>> {
+    let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
+    set.map(|set| Arc::clone(&set.names))
+}
+
+/// Differs whenever the types that the caller sees differ.
+pub fn generation() -> u64 {
+    session_set().map_or_else(|| GENERATION.load(Ordering::Acquire), |set| set.id)
+}
+
+/// The session's types, and behind them all others of the registry.
+fn all_learned(set: Option<&TypeSet>) -> TypeList {
+    let wanted = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
+    let collect = || {
+        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+        let others =
+            registry.types.iter().map(|(_, known)| known).filter(|known| set.is_none_or(|set| !set.contains(known)));
+        (wanted, set.iter().flat_map(|set| set.types.iter()).chain(others).cloned().collect())
+    };
+    ALL_LEARNED.with_borrow_mut(|last| {
+        last.take_if(|(version, _)| *version != wanted);
+        Arc::clone(&last.get_or_insert_with(collect).1)
+    })
+}
+
+/// The labels of the enum that an object is, in their order, with their oids.
+pub fn labels(id: u32) -> Option<(u32, Vec<(u32, String)>)> {
+    let of_enum = |known: &SessionType| match known {
+        SessionType::Enum(made) if object_of(made.oid) == Some(id) => Some((made.oid, made.labels.clone())),
+        _ => None,
+    };
+    session_set().and_then(|set| set.types.iter().find_map(of_enum)).or_else(|| {
+        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
+        registry.types.iter().find_map(|(_, known)| of_enum(known))
+    })
+}
+
+/// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 15 has.
+pub fn all() -> impl Iterator<Item = &'static TypeRow> {
+    builtin::types().iter().filter(|row| row.kind != b'c' && !fifteen::later_type(row.oid))
+}
+
+/// The oid of the row type that the crates behind the door have for a system relation with this oid and name.
+pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
+    let oid = rupg_pgcatalog::catalog(name)?.rowtype_oid;
+    builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
+}
+
+/// Has this thread know all types that values of a type can contain or name. A running statement keeps its own types and functions.
+pub(crate) fn use_learned_for(of: u32) {
+    use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
+    if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {
+        return;
+    }
+    let set = session_set();
+    if let Some(set) = set.as_ref().filter(|set| thread_types::is_retained() || thread_types::has(&set.types)) {
+        thread_types::include(&set.types);
+        if object_of(of).is_none() || builtin::type_by_oid(of).is_some() {
+            return;
+        }
+    }
+    thread_types::include(&all_learned(set.as_deref()));
+}
+
+/// A type's row.
+pub fn row(oid: u32) -> Option<&'static TypeRow> {
+    use_learned_for(oid);
+    // The thread knows the row types of tables only at times.
+    let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
+    builtin::type_by_oid(oid).filter(|row| is_learned && !fifteen::later_type(row.oid))
+}
+
+/// The type below a domain, and below domains over domains, with its modifier; any other type itself.
+pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
+    use_learned_for(oid);
+    let mut below = (oid, type_mod);
+    while let Some(domain) =
+        builtin::type_by_oid(below.0).filter(|row| row.kind == b'd' && base_type::exactly(row.oid).is_none())
+    {
+        below = (domain.base, domain.typmod);
+    }
+    below
+}
+
+/// True for a domain of a user.
+pub fn is_domain(oid: u32) -> bool {
+    object_of(oid).is_some() && below_domains(oid, -1).0 != oid
+}
+
+/// True for a base type of an extension, and for a domain over such a type.
+pub fn is_of_extension(oid: u32) -> bool {
+    use_learned_for(oid);
+    base_type::below(oid).is_some()
+}
+
+/// An array type, of a table's rows too.
+pub fn is_array(oid: u32) -> bool {
+    use_learned_for(oid);
+    builtin::type_by_oid(oid).is_some_and(|row| row.category == b'A')
+}
+
+/// The multirange that a range comes with, or an array of it.
+pub fn is_multirange(oid: u32) -> bool {
+    use_learned_for(oid);
+    let element = builtin::type_by_oid(oid).map_or(0, |row| if row.category == b'A' { row.elem } else { oid });
+    builtin::type_by_oid(element).is_some_and(|row| row.kind == b'm')
+}
+
+/// The name that messages show: `character varying`, `integer[]`.
+pub fn shown(oid: u32) -> String {
+    use_learned_for(oid);
+    rupg_analyze::types::name(oid)
+}
+
+/// `pg_proc.oid` of `format_type`.
+const FORMAT_TYPE: u32 = 1081;
+
+/// The same with a modifier: `numeric(50,2)`, `interval(3)`.
+pub(crate) fn shown_with(oid: u32, type_mod: i32, session: &dyn Session) -> String {
+    let (args, ret) = (&[rupg_types::oid::OID, rupg_types::oid::INT4], rupg_types::oid::TEXT);
+    let call = rupg_func::Call { session, args, ret, variadic: false, want: None };
+    let arguments = [Value::Oid(oid), Value::Int4(type_mod)];
+    match rupg_func::kernel(FORMAT_TYPE).map(|format_type| format_type(&call, &arguments)) {
+        Some(Ok(Value::Text(name))) => name,
+        _ => shown(oid),
+    }
+}

@@ -1,0 +1,166 @@
+//! PostgreSQL's system views: queries over the system tables, analysed like the views of users.
+//!
+//! ```text
+//!   FROM pg_tables                       a view in pg_catalog
+//!        └─ FROM pg_class c LEFT JOIN …  tables of version 15, as `relations` has them
+//! ```
+//!
+//! The queries stand in the scripts of `rupg-pgcatalog`, which are those of version 19: a view gives the columns that version 15 has, and those
+//! with another meaning stand in `views.sql`. Views over functions of the server, such as `pg_stat_wal`, are no views here: their rows come from
+//! outside like those of tables.
+
+use std::sync::{LazyLock, OnceLock};
+
+use rupg_sql::nodes::Node;
+
+use crate::{
+    catalog::{relations, relations::SystemRelation},
+    oids::INFORMATION_SCHEMA_NAME,
+    parse::{parsed::parse, walk::each_node},
+};
+
+/// A view.
+#[derive(Debug)]
+pub(crate) struct View {
+    /// The statement that makes it.
+    pub text: String,
+    /// The relations that its query names, by their places among all.
+    pub names: Vec<usize>,
+}
+
+/// Of domains their base types: no client sees the difference.
+const DOMAINS: [(&str, &str); 5] = [
+    ("sql_identifier", "name"),
+    ("character_data", "varchar"),
+    ("cardinal_number", "int4"),
+    ("yes_or_no", "varchar(3)"),
+    ("time_stamp", "timestamptz(2)"),
+];
+
+/// Functions that read a table or whole rows of one, written out.
+const CALLS: [(&str, &str); 3] = [
+    ("_pg_truetypid(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typbasetype ELSE a.atttypid END"),
+    ("_pg_truetypmod(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typtypmod ELSE a.atttypmod END"),
+    (
+        "_pg_index_position(ss.conindid, ss.confkey[(ss.x).n])",
+        "(SELECT array_position(i.indkey::int2[], ss.confkey[(ss.x).n]) + 1 FROM pg_index i WHERE i.indexrelid = ss.conindid)",
+    ),
+];
+
+/// A column that later versions do not have; NULL in this one.
+const GONE: (&str, &str) = ("element_types", "domain_default");
+
+/// Each is read when a statement first names it.
+static VIEWS: LazyLock<Vec<OnceLock<Option<View>>>> =
+    LazyLock::new(|| relations::all().iter().map(|_| OnceLock::new()).collect());
+
+/// The view with this place among PostgreSQL's relations; `None` for what is a table here.
+pub(crate) fn at(place: usize) -> Option<&'static View> {
+    VIEWS.get(place)?.get_or_init(|| view(&relations::all()[place])).as_ref()
+}
+
+/// The text behind `AS` in the statement of a script that makes the view.
+fn query_in(script: &'static str, name: &str) -> Option<&'static str> {
+    let (_, rest) = script.split_once(&format!("\nCREATE VIEW {name} AS"))?;
+    rest.split(";\n").next()
+}
+
+fn view(relation: &SystemRelation) -> Option<View> {
+    let is_standard = relation.schema == INFORMATION_SCHEMA_NAME;
+    let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
+    let own = query_in(include_str!("views.sql"), relation.name);
+    let mut query = own.or_else(|| query_in(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
+    for (said, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
+        query = query.replace(said, meant);
+    }
+    let parsed = parse(&query).ok()?.into_iter().next()?;
+    let query = parsed.text();
+    let mut node = parsed.node.clone();
+    let (mut names, mut is_apart) = (Vec::new(), false);
+    each_node(&mut node, &mut |node| match node {
+        Node::RangeVar(range) => {
+            let of = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
+            let known = of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
+            // Some are of later versions.
+            is_apart |= known.is_none();
+            names.extend(known);
+        }
+        Node::RangeFunction(_) => is_apart = true,
+        _ => {}
+    });
+    if is_apart && !is_standard && own.is_none() {
+        return None;
+    }
+    names.sort_unstable();
+    names.dedup();
+    let (name, gives) = (relation.name, columns(&node));
+    let wanted = relation.columns.iter().map(|(column, _)| *column);
+    if gives.as_ref().is_some_and(|gives| gives.iter().map(String::as_str).eq(wanted.clone())) {
+        return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
+    }
+    // Later versions have more columns.
+    let column = |column: &str| match (name, column) == GONE {
+        true => Some(format!("NULL::varchar AS {column}")),
+        false if gives.as_ref().is_some_and(|gives| !gives.iter().any(|given| given == column)) => None,
+        false => Some(format!("\"{column}\"")),
+    };
+    let columns = wanted.map(column).collect::<Option<Vec<String>>>()?.join(", ");
+    Some(View { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
+}
+
+/// The names of the columns that a query gives; `None` where a star stands among them.
+fn columns(query: &Node) -> Option<Vec<String>> {
+    let Node::SelectStmt(select) = query else { return None };
+    let mut first = &**select;
+    while let Some(left) = &first.larg {
+        first = left;
+    }
+    let name = |target: &Option<Node>| {
+        let Some(Node::ResTarget(target)) = target else { return None };
+        match (&target.name, &target.val) {
+            (Some(name), _) => Some(name.to_string()),
+            (None, Some(Node::ColumnRef(column))) => match column.fields.last() {
+                Some(Some(Node::String(name))) => Some(name.to_string()),
+                _ => None,
+            },
+            _ => None,
+        }
+    };
+    first.targetList.iter().map(name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Facts, Names, Statement};
+
+    /// Views whose rows come from outside, or that are empty.
+    const APART: usize = 35;
+
+    #[test]
+    fn every_view_gives_its_columns() {
+        let mut apart = Vec::new();
+        for (place, relation) in relations::all().iter().enumerate().filter(|(_, relation)| relation.is_view) {
+            if at(place).is_none() {
+                apart.push(relation.name);
+                continue;
+            }
+            let mut names = Names::new();
+            names.add_relation(relation.schema, relation.name).unwrap();
+            let text = format!("SELECT * FROM {}.{}", relation.schema, relation.name);
+            let parsed = parse(&text).unwrap().remove(0);
+            let statement = Statement::new(&parsed, names.into(), &[], false, &Facts::default());
+            let statement = statement.unwrap_or_else(|error| panic!("{}: {error:?}", relation.name));
+            let columns = statement.columns();
+            let columns: Vec<(&str, u32)> = columns.iter().map(|column| (column.name.as_str(), column.oid)).collect();
+            assert_eq!(columns, relation.columns, "{}", relation.name);
+        }
+        assert_eq!(apart.len(), APART, "{apart:?}");
+    }
+
+    #[test]
+    fn what_is_replaced_is_there() {
+        let script = rupg_pgcatalog::information_schema();
+        assert!(DOMAINS.iter().chain(&CALLS).all(|(said, _)| script.contains(said)));
+    }
+}

@@ -1,0 +1,339 @@
+//! What the crates behind the door know and PostgreSQL 15 does not.
+//!
+//! Oids read off a PostgreSQL 15 server: those of `pg_proc` and `pg_type` that it does not have.
+
+use std::borrow::Cow;
+
+use bigdecimal::{Signed, Zero, num_bigint::BigInt};
+use rupg_analyze::{Expr, ExprKind, FuncForm, Query};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::Node;
+use rupg_types::{Numeric, NumericSign, Value, numeric_in, numeric_out};
+
+use crate::parse::{number_syntax, walk::each_node};
+
+/// `pg_type.oid`, ascending.
+const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
+
+/// `pg_proc.oid`, ascending: oids that it does not have, or under which another function stands.
+const LATER_FUNCTIONS: [u32; 229] = [
+    1843, 2599, 2769, 2770, 2771, 3160, 3161, 3325, 3549, 3813, 4099, 4100, 4549, 6099, 6105, 6107, 6208, 6209, 6210,
+    6211, 6212, 6213, 6214, 6215, 6216, 6217, 6218, 6219, 6220, 6221, 6222, 6223, 6273, 6274, 6275, 6276, 6277, 6278,
+    6279, 6280, 6281, 6282, 6283, 6284, 6285, 6286, 6287, 6288, 6289, 6290, 6291, 6292, 6293, 6294, 6295, 6296, 6297,
+    6298, 6299, 6300, 6301, 6305, 6306, 6307, 6308, 6309, 6310, 6311, 6312, 6313, 6314, 6315, 6316, 6317, 6318, 6319,
+    6320, 6321, 6322, 6323, 6324, 6325, 6326, 6327, 6328, 6329, 6330, 6331, 6332, 6333, 6334, 6335, 6336, 6338, 6339,
+    6340, 6341, 6342, 6343, 6344, 6345, 6346, 6347, 6348, 6349, 6350, 6353, 6354, 6355, 6356, 6357, 6358, 6359, 6360,
+    6361, 6362, 6363, 6364, 6365, 6366, 6367, 6368, 6369, 6370, 6371, 6372, 6373, 6374, 6375, 6376, 6377, 6378, 6379,
+    6380, 6381, 6382, 6383, 6384, 6385, 6386, 6387, 6388, 6389, 6390, 6391, 6393, 6394, 6395, 6396, 6397, 6398, 6399,
+    6400, 6401, 6402, 6403, 6404, 6405, 6406, 6407, 6408, 6409, 6410, 6412, 6413, 6414, 6415, 6416, 6417, 6418, 6419,
+    6420, 6421, 6422, 6423, 6424, 6425, 6426, 6427, 6428, 6429, 6430, 6431, 6432, 6433, 6434, 6435, 6436, 6438, 6439,
+    6440, 6441, 6449, 6450, 6451, 6452, 6453, 6454, 6455, 6456, 6457, 6458, 6461, 6462, 6463, 6464, 6465, 6485, 6486,
+    6487, 6488, 6489, 6494, 6495, 6496, 6497, 6498, 6503, 6504, 6505, 6508, 6509, 6510, 6511, 6512, 6513, 6514, 6515,
+    6516,
+];
+
+const UNMATCHED_FUNCTION: &str =
+    "No function matches the given name and argument types. You might need to add explicit type casts.";
+
+/// The type came after PostgreSQL 15.
+pub fn later_type(oid: u32) -> bool {
+    LATER_TYPES.binary_search(&oid).is_ok()
+}
+
+/// The function came after PostgreSQL 15.
+pub fn later_function(oid: u32) -> bool {
+    LATER_FUNCTIONS.binary_search(&oid).is_ok()
+}
+
+/// As [`worded`], for an error of a running statement that calls `functions`.
+pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
+    /// `json_object` and `jsonb_object`. The other JSON builders have got their SQLSTATE later.
+    const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
+    if error.message() == "null value not allowed for object key"
+        && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
+    {
+        return Error::new(SqlState::INVALID_PARAMETER_VALUE, error.message()).with_position(error.position());
+    }
+    worded(error)
+}
+
+/// An error as PostgreSQL 15 words it. Later versions say in a detail what 15 says in a hint.
+pub(crate) fn worded(error: Error) -> Error {
+    if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
+        return refusal;
+    }
+    if let Some(hint) = error.hint().filter(|hint| hint.contains("\"DateStyle\"")) {
+        let hint = hint.replace("DateStyle", "datestyle");
+        return error.with_hint(hint);
+    }
+    let detail = error.detail().unwrap_or_default();
+    if detail.contains("INSERT/UPDATE/DELETE/MERGE RETURNING") {
+        let detail = detail.replace("/MERGE", "");
+        return error.with_detail(detail);
+    }
+    if detail == "Incorrectly quoted array element." {
+        return error.with_detail("Unexpected array element.".to_owned());
+    }
+    let hinted =
+        |hint: String| Error::new(error.state(), error.message()).with_hint(hint).with_position(error.position());
+    if ["There is an entry", "There is a column named"].iter().any(|begin| detail.starts_with(begin)) {
+        return hinted(detail.to_owned());
+    }
+    if ["Could not choose a best", "No aggregate function matches"].iter().any(|begin| detail.starts_with(begin)) {
+        return hinted(format!("{detail} {}", error.hint().unwrap_or_default()));
+    }
+    if let Some((kind, rest)) = error.message().split_once(" constraint on partitioned table must include")
+        && matches!(kind, "PRIMARY KEY" | "UNIQUE")
+    {
+        let message = format!("unique constraint on partitioned table must include{rest}");
+        return Error::new(error.state(), message).with_detail(error.detail().unwrap_or_default().to_owned());
+    }
+    // The comparison that USING and NATURAL JOIN make has no place either.
+    if error.position().is_none()
+        && detail.starts_with("No operator of that name")
+        && let Some(types) = error.message().strip_prefix("operator does not exist: ")
+        && let Some((left, right)) = types.split_once(" = ")
+        && left != right
+    {
+        let message = format!("JOIN/USING types {left} and {right} cannot be matched");
+        return Error::new(SqlState::DATATYPE_MISMATCH, message);
+    }
+    // CREATE and DROP name a function without a place in an expression.
+    let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
+    if !is_call || error.hint().is_some_and(|hint| hint.starts_with("No ")) {
+        return error;
+    }
+    let hint = match error.message() {
+        message if message.starts_with("function") => UNMATCHED_FUNCTION,
+        // A prefix operator has one operand.
+        message if message.starts_with("operator does not exist: ") => {
+            match message["operator does not exist: ".len()..].starts_with(|first: char| first.is_ascii_punctuation()) {
+                true => {
+                    "No operator matches the given name and argument type. You might need to add an explicit type cast."
+                }
+                false => {
+                    "No operator matches the given name and argument types. You might need to add explicit type casts."
+                }
+            }
+        }
+        _ => return error,
+    };
+    Error::new(error.state(), error.message()).with_hint(hint).with_position(error.position())
+}
+
+/// 42883 for a function that came later.
+pub fn undefined(oid: u32) -> Error {
+    let shown = match builtin::proc_by_oid(oid) {
+        Some(row) => {
+            let arguments: Vec<_> = row.argtypes.iter().map(|oid| rupg_types::format_type(*oid)).collect();
+            format!("{}({})", row.name, arguments.join(", "))
+        }
+        None => oid.to_string(),
+    };
+    let message = format!("function {shown} does not exist");
+    Error::new(SqlState::UNDEFINED_FUNCTION, message).with_hint(UNMATCHED_FUNCTION)
+}
+
+/// 42846 for a cast that came later: between `bytea` and integers.
+pub(crate) fn later_cast(query: &Query) -> Option<Error> {
+    let is_later = |expr: &Expr, _| match &expr.kind {
+        ExprKind::Func(call) if later_function(call.oid) && matches!(call.form, FuncForm::ExplicitCast) => {
+            let [from, to] = [call.args.first()?.ty, expr.ty].map(rupg_types::format_type);
+            let message = format!("cannot cast type {from} to {to}");
+            Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(expr.location))
+        }
+        _ => None,
+    };
+    query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
+}
+
+/// 42846 for a cast between `bytea` and an integer in a statement whose analysis fails later on. PostgreSQL 15 stops at that cast.
+///
+/// A failed analysis gives no types. So each such cast in turn is given a target that neither type has a cast to.
+pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
+    /// Each trial is a whole analysis.
+    const MAX_TRIALS: usize = 16;
+    const TARGETS: [(&str, &str); 4] =
+        [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint"), ("bytea", "bytea")];
+    for trial in 1..=MAX_TRIALS {
+        let (mut node, mut casts, mut target) = (node.clone(), 0, None);
+        each_node(&mut node, &mut |node| {
+            if let Node::TypeCast(cast) = node
+                && !matches!(cast.arg, Some(Node::A_Const(_)))
+                && let Some(name) = cast.typeName.as_mut().filter(|name| name.arrayBounds.is_empty())
+                && let Some(Some(Node::String(word))) = name.names.last_mut()
+                && let Some((_, shown)) = TARGETS.iter().find(|(known, _)| *known == &**word)
+            {
+                casts += 1;
+                if casts == trial {
+                    (*word, target) = ("circle".into(), Some(*shown));
+                }
+            }
+        });
+        let target = target?;
+        let Some(error) = fails(&node) else { continue };
+        let source = error.message().strip_prefix("cannot cast type ").and_then(|rest| rest.strip_suffix(" to circle"));
+        let source = TARGETS.iter().map(|(_, shown)| *shown).find(|shown| Some(*shown) == source);
+        if let Some(source) = source.filter(|source| (*source == "bytea") != (target == "bytea")) {
+            let message = format!("cannot cast type {source} to {target}");
+            return Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(error.position()));
+        }
+    }
+    None
+}
+
+/// Refuses the input forms that came later: 22P02 for `0x1F` and `1_000`, 22007 for an interval without end.
+///
+/// Returns a text that later versions read as 15 reads `text`. They take an oid with a leading zero for octal.
+pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
+    let word = || text.trim().trim_start_matches(['+', '-']);
+    number_syntax::check_number(oid, text)?;
+    if oid == rupg_types::oid::OID
+        && word().starts_with('0')
+        && let Ok(number) = text.trim().parse::<i128>()
+    {
+        return Ok(number.to_string().into());
+    }
+    Ok(text.into())
+}
+
+/// A cast from text to the type of the call's result.
+pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
+    number_syntax::check_input(call.ret, text, call.session)?;
+    let value = rupg_func::input(call.ret, &input_text(call.ret, text)?, -1, call.session)?;
+    if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
+        rupg_exec::check_input(call.ret, &value, call.session)?;
+    }
+    Ok(value)
+}
+
+/// The difference of timestamps, and a multiple of an interval: 22008 where later versions give an infinite interval.
+pub(crate) fn check_finite(arguments: &[Value]) -> Result<Option<Value>> {
+    let message = arguments.iter().find_map(|argument| match argument {
+        Value::Timestamp(i64::MIN | i64::MAX) | Value::TimestampTz(i64::MIN | i64::MAX) => {
+            Some("cannot subtract infinite timestamps")
+        }
+        Value::Float8(factor) if factor.is_infinite() => Some("interval out of range"),
+        _ => None,
+    });
+    message.map_or(Ok(None), |message| Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, message)))
+}
+
+/// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.
+pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Option<Value>> {
+    match arguments {
+        [Value::Text(text)] if text == "null" => {
+            let message = format!("cannot cast jsonb null to type {target}");
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// `width_bucket`: 15 refuses NaN as the operand too. For floats it multiplies before it divides, which rounds otherwise.
+pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
+    let [values @ .., Value::Int4(count @ 1..)] = arguments else { return Ok(None) };
+    let is_nan = |value: &Value| match value {
+        Value::Float8(value) => value.is_nan(),
+        other => matches!(other, Value::Numeric(value) if value.sign() == NumericSign::NaN),
+    };
+    if values.iter().any(is_nan) {
+        let message = "operand, lower bound, and upper bound cannot be NaN";
+        return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message));
+    }
+    let &[Value::Float8(operand), Value::Float8(from), Value::Float8(to)] = values else { return Ok(None) };
+    let is_inside = if from < to { from <= operand && operand < to } else { to < operand && operand <= from };
+    let bucket = f64::from(*count) * (operand - from) / (to - from) + 1.0;
+    // Where these steps overflow, 15 answers with no bucket's number.
+    Ok((is_inside && (to - from).is_finite() && bucket.is_finite()).then_some(Value::Int4(bucket as i32)))
+}
+
+/// A field of an interval: 15 has no weeks, and counts the quarters of negative ones otherwise.
+pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<Value>> {
+    let [Value::Text(field), Value::Interval(interval)] = arguments else { return Ok(None) };
+    match field.to_ascii_lowercase().as_str() {
+        "week" | "weeks" => {
+            let message = format!("unit \"{}\" not supported for type interval", field.to_ascii_lowercase());
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+        }
+        "quarter" | "qtr" => {
+            let quarter = i64::from(interval.month % 12 / 3 + 1);
+            Ok(Some(if exact {
+                Value::Numeric(Numeric::from_integer(i128::from(quarter)))
+            } else {
+                Value::Float8(quarter as f64)
+            }))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Places that the crates behind the door round to at most, before and behind the point; and those of PostgreSQL's numbers.
+const THEIR_PLACES: i32 = 2000;
+const PLACES: (i32, i32) = (-131_072, 16_383);
+
+/// `round(numeric, places)`, or `trunc`, with more places than the crates behind the door take.
+pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
+    let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
+    let digits = shown(value).replace('.', "");
+    let (true, Ok(number)) = (places.unsigned_abs() > THEIR_PLACES.unsigned_abs(), digits.parse::<BigInt>()) else {
+        return Ok(None);
+    };
+    let (places, before) = ((*places).clamp(PLACES.0, PLACES.1), i32::from(value.dscale()));
+    let ten = |places: i32| BigInt::from(10).pow(places.unsigned_abs());
+    let (negative, number) = (number.is_negative(), number.abs());
+    let kept = match before - places {
+        dropped if dropped <= 0 => number * ten(dropped),
+        dropped if rounds => (number * 2 + ten(dropped)) / (ten(dropped) * 2),
+        dropped => number / ten(dropped),
+    };
+    let kept = if places < 0 { kept * ten(places) } else { kept };
+    let scale = usize::try_from(places).unwrap_or(0);
+    decimal(&kept, negative, scale).map(|value| Some(Value::Numeric(value)))
+}
+
+fn shown(value: &Numeric) -> String {
+    let mut out = Vec::new();
+    numeric_out(value, &mut out);
+    String::from_utf8(out).unwrap_or_default()
+}
+
+/// A number by its digits, so many of them behind the point.
+fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
+    let shown = format!("{digits:0>width$}", width = scale + 1);
+    let (before, after) = shown.split_at(shown.len() - scale);
+    let sign = if negative && !digits.is_zero() { "-" } else { "" };
+    let point = if scale == 0 { "" } else { "." };
+    numeric_in(&format!("{sign}{before}{point}{after}"), -1).map_err(rupg_func::type_error)
+}
+
+/// Most digits of an exact power that is computed here.
+const MAX_POWER_DIGITS: u64 = 20_000;
+/// `NUMERIC_MIN_SIG_DIGITS` and `NUMERIC_MAX_DISPLAY_SCALE`.
+const POWER_SCALES: (u16, u16) = (16, 1000);
+
+/// `numeric ^ integer`: 15 gives as many decimal places as the base has, and 16 at least; newer versions as many digits as count.
+pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
+    let [Value::Numeric(base), Value::Numeric(exponent)] = arguments else { return Ok(None) };
+    let whole = exponent.trunc(0).map_err(rupg_func::type_error)?;
+    let exponent = shown(&whole).parse::<i32>().ok().filter(|_| whole.compare(exponent).is_eq());
+    let digits = shown(base).replace('.', "");
+    let (Some(exponent), Ok(number)) = (exponent, digits.parse::<BigInt>()) else { return Ok(None) };
+    let times = exponent.unsigned_abs();
+    // As many digits as the power has, places behind the point included.
+    if digits.len() as u64 * u64::from(times) > MAX_POWER_DIGITS || (number.is_zero() && exponent < 0) {
+        return Ok(None);
+    }
+    let scale = u32::from(base.dscale().clamp(POWER_SCALES.0, POWER_SCALES.1));
+    let ten = |places: u32| BigInt::from(10).pow(places);
+    // The power is above ÷ below; twice that and one more, halved, is rounded away from zero.
+    let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));
+    let (above, below) = if exponent < 0 { (places, power) } else { (power, places) };
+    let (negative, above, below) =
+        (above.is_negative() != below.is_negative(), above.abs() * ten(scale) * 2, below.abs());
+    let rounded: BigInt = (above + &below) / (below * 2);
+    decimal(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
+}

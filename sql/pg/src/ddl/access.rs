@@ -1,0 +1,315 @@
+//! Statements about privileges and owners, as data: GRANT, REVOKE, ALTER DEFAULT PRIVILEGES, OWNER TO, REASSIGN OWNED and their kin.
+
+use rupg_common::Result;
+use rupg_sql::{
+    Lexer,
+    nodes::{
+        AlterDefaultPrivilegesStmt, AlterTableStmt, AlterTableType, DropBehavior, GrantStmt, GrantTargetType, Node,
+        ObjectType, RoleSpec,
+    },
+    token,
+};
+
+use crate::{
+    ddl::{
+        policy::{PolicyStatement, table_name, words},
+        role::{RoleName, role_name, role_names},
+    },
+    parse::parsed::{Parsed, TableName, not_yet, parse},
+};
+
+/// A kind of object that has an owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "each is the SQL keyword")]
+pub enum Class {
+    View,
+    MaterializedView,
+    Table,
+    Index,
+    Sequence,
+    Operator,
+    Aggregate,
+    Function,
+    Procedure,
+    Routine,
+    Domain,
+    Type,
+    Extension,
+    Schema,
+    Language,
+    Database,
+}
+
+/// Each class in the grammar, and the tag of its ALTER.
+const CLASSES: [(Class, ObjectType, &str); 16] = [
+    (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
+    (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
+    (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
+    (Class::Index, ObjectType::OBJECT_INDEX, "ALTER INDEX"),
+    (Class::Sequence, ObjectType::OBJECT_SEQUENCE, "ALTER SEQUENCE"),
+    (Class::Operator, ObjectType::OBJECT_OPERATOR, "ALTER OPERATOR"),
+    (Class::Aggregate, ObjectType::OBJECT_AGGREGATE, "ALTER AGGREGATE"),
+    (Class::Function, ObjectType::OBJECT_FUNCTION, "ALTER FUNCTION"),
+    (Class::Procedure, ObjectType::OBJECT_PROCEDURE, "ALTER PROCEDURE"),
+    (Class::Routine, ObjectType::OBJECT_ROUTINE, "ALTER ROUTINE"),
+    (Class::Domain, ObjectType::OBJECT_DOMAIN, "ALTER DOMAIN"),
+    (Class::Type, ObjectType::OBJECT_TYPE, "ALTER TYPE"),
+    (Class::Extension, ObjectType::OBJECT_EXTENSION, "ALTER EXTENSION"),
+    (Class::Schema, ObjectType::OBJECT_SCHEMA, "ALTER SCHEMA"),
+    (Class::Language, ObjectType::OBJECT_LANGUAGE, "ALTER LANGUAGE"),
+    (Class::Database, ObjectType::OBJECT_DATABASE, "ALTER DATABASE"),
+];
+
+impl Class {
+    /// The command tag of ALTER.
+    pub fn alter_tag(self) -> &'static str {
+        CLASSES[self as usize].2
+    }
+
+    /// The class as messages name it.
+    pub fn noun(self) -> String {
+        self.alter_tag().trim_start_matches("ALTER ").to_lowercase()
+    }
+
+    pub(crate) fn object_type(self) -> ObjectType {
+        CLASSES[self as usize].1
+    }
+
+    fn of(object_type: ObjectType) -> Result<Self> {
+        let known = CLASSES.iter().find(|(_, known, _)| *known == object_type).map(|(class, ..)| *class);
+        known.ok_or_else(|| not_yet("an owner or a privilege of this kind of object"))
+    }
+}
+
+/// An object as a statement names it.
+#[derive(Clone, Debug)]
+pub enum ObjectName {
+    /// A relation.
+    Relation(TableName),
+    /// A schema, a database or a language.
+    Plain(String),
+    /// A function, a type or an operator; [`crate::Names::find`] looks it up.
+    Typed(TypedName),
+    /// ALL … IN SCHEMA.
+    AllIn(String),
+}
+
+/// A name that may have argument types.
+#[derive(Clone, Debug)]
+pub struct TypedName {
+    pub(crate) node: Node,
+    /// The text of the whole statement.
+    pub statement: String,
+}
+
+/// What GRANT or REVOKE does to each of its objects.
+#[derive(Clone, Debug)]
+pub struct AclChange {
+    /// GRANT; otherwise REVOKE.
+    pub grants: bool,
+    /// The class that the statement says.
+    pub class: Class,
+    /// Each privilege in lower case, `None` for ALL, with its columns.
+    pub privileges: Vec<(Option<String>, Vec<String>)>,
+    /// TO or FROM.
+    pub grantees: Vec<RoleName>,
+    /// WITH GRANT OPTION, or GRANT OPTION FOR.
+    pub grant_option: bool,
+    /// GRANTED BY.
+    pub grantor: Option<RoleName>,
+    /// CASCADE.
+    pub cascade: bool,
+}
+
+/// A change of owners, privileges or policies.
+#[derive(Clone, Debug)]
+pub enum AccessChange {
+    /// GRANT and REVOKE on objects.
+    Acl(AclChange, Vec<ObjectName>),
+    /// ALTER DEFAULT PRIVILEGES.
+    Defaults {
+        /// FOR ROLE.
+        roles: Vec<RoleName>,
+        /// IN SCHEMA.
+        schemas: Vec<String>,
+        /// The change.
+        change: AclChange,
+    },
+    /// ALTER … OWNER TO.
+    Owner {
+        /// The class that the statement says.
+        class: Class,
+        /// The object.
+        name: ObjectName,
+        /// IF EXISTS.
+        if_exists: bool,
+        /// The new owner.
+        to: RoleName,
+    },
+    /// REASSIGN OWNED BY these roles TO that role.
+    Reassign(Vec<RoleName>, RoleName),
+    /// The part of DROP OWNED that takes all privileges from these roles.
+    RevokeAll(Vec<RoleName>),
+    /// A statement about a policy.
+    Policy(PolicyStatement),
+}
+
+/// A statement of this module.
+#[derive(Clone, Debug)]
+pub enum AccessStatement {
+    /// One change.
+    Change(AccessChange),
+    /// DROP OWNED.
+    DropOwned {
+        /// BY.
+        roles: Vec<RoleName>,
+        /// CASCADE.
+        cascade: bool,
+    },
+    /// CREATE SCHEMA with AUTHORIZATION or with statements inside.
+    CreateSchema {
+        /// `None`: the owner's name.
+        name: Option<String>,
+        /// AUTHORIZATION.
+        owner: RoleName,
+        /// IF NOT EXISTS.
+        if_not_exists: bool,
+        /// The statements inside, in the order in which they run.
+        elements: Vec<String>,
+    },
+}
+
+fn role(said: &Option<Box<RoleSpec>>) -> RoleName {
+    said.as_deref().map_or(RoleName::Current, role_name)
+}
+
+fn object_name(node: &Node, statement: &str) -> ObjectName {
+    match node {
+        Node::RangeVar(relation) => ObjectName::Relation(table_name(relation)),
+        Node::String(name) => ObjectName::Plain(name.to_string()),
+        node => ObjectName::Typed(TypedName { node: node.clone(), statement: statement.to_owned() }),
+    }
+}
+
+impl AccessStatement {
+    /// Reads one statement; `None` for another statement. 0A000 for classes that FlareDB lacks.
+    pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
+        let text = parsed.text();
+        let change = match &parsed.node {
+            Node::GrantStmt(grant) => {
+                let objects = match grant.targtype == GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA {
+                    true => words(&grant.objects).into_iter().map(ObjectName::AllIn).collect(),
+                    false => grant.objects.iter().flatten().map(|node| object_name(node, text)).collect(),
+                };
+                Some(AccessChange::Acl(AclChange::of(grant)?, objects))
+            }
+            Node::AlterDefaultPrivilegesStmt(alter) => defaults(alter)?,
+            Node::AlterTableStmt(alter) => relation_owner(alter)?,
+            Node::AlterOwnerStmt(alter) => {
+                let (class, to) = (Class::of(alter.objectType)?, role(&alter.newowner));
+                let name = alter.object.as_ref().map(|node| object_name(node, text));
+                name.map(|name| AccessChange::Owner { class, name, if_exists: false, to })
+            }
+            Node::ReassignOwnedStmt(said) => Some(AccessChange::Reassign(role_names(&said.roles), role(&said.newrole))),
+            Node::DropOwnedStmt(drop) => {
+                let cascade = drop.behavior == DropBehavior::DROP_CASCADE;
+                return Ok(Some(AccessStatement::DropOwned { roles: role_names(&drop.roles), cascade }));
+            }
+            Node::CreateSchemaStmt(create) if create.authrole.is_some() || !create.schemaElts.is_empty() => {
+                return Ok(Some(AccessStatement::CreateSchema {
+                    name: create.schemaname.as_deref().map(str::to_owned),
+                    owner: role(&create.authrole),
+                    if_not_exists: create.if_not_exists,
+                    elements: schema_elements(parsed.text())?,
+                }));
+            }
+            _ => PolicyStatement::of(parsed).map(AccessChange::Policy),
+        };
+        Ok(change.map(AccessStatement::Change))
+    }
+}
+
+impl AclChange {
+    fn of(grant: &GrantStmt) -> Result<Self> {
+        let privilege = |node: &Node| match node {
+            Node::AccessPriv(said) => Some((said.priv_name.as_deref().map(str::to_owned), words(&said.cols))),
+            _ => None,
+        };
+        let privileges: Vec<_> = grant.privileges.iter().flatten().filter_map(privilege).collect();
+        Ok(AclChange {
+            grants: grant.is_grant,
+            class: Class::of(grant.objtype)?,
+            privileges: if privileges.is_empty() { vec![(None, Vec::new())] } else { privileges },
+            grantees: role_names(&grant.grantees),
+            grant_option: grant.grant_option,
+            grantor: grant.grantor.as_deref().map(role_name),
+            cascade: grant.behavior == DropBehavior::DROP_CASCADE,
+        })
+    }
+}
+
+fn defaults(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> {
+    let (mut roles, mut schemas) = (Vec::new(), Vec::new());
+    for option in alter.options.iter().flatten() {
+        if let Node::DefElem(option) = option
+            && let Some(Node::List(list)) = &option.arg
+        {
+            roles.extend(role_names(list));
+            schemas.extend(words(list));
+        }
+    }
+    let change = alter.action.as_deref().map(AclChange::of).transpose()?;
+    Ok(change.map(|change| AccessChange::Defaults { roles, schemas, change }))
+}
+
+/// ALTER TABLE and its kin with OWNER TO as the only change.
+fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
+    match (&alter.cmds[..], &alter.relation) {
+        ([Some(Node::AlterTableCmd(only))], Some(relation)) if only.subtype == AlterTableType::AT_ChangeOwner => {
+            Ok(Some(AccessChange::Owner {
+                class: Class::of(alter.objtype)?,
+                name: ObjectName::Relation(table_name(relation)),
+                if_exists: alter.missing_ok,
+                to: role(&only.newowner),
+            }))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The statements inside of CREATE SCHEMA. A kind of statement runs before the kinds that may refer to it.
+fn schema_elements(text: &str) -> Result<Vec<String>> {
+    let mut lexer = Lexer::new(text);
+    let (mut starts, mut last) = (Vec::new(), lexer.next_token()?);
+    while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
+        let continues = matches!(last.kind, token::GRANT | token::WITH | token::AS)
+            || matches!(&text[last.start..last.end], "," | ".");
+        if matches!(token.kind, token::CREATE | token::GRANT) && !continues {
+            starts.push(token.start);
+        }
+        last = token;
+    }
+    starts.push(text.len());
+    let mut elements = Vec::new();
+    for element in starts.windows(2).map(|pair| &text[pair[0]..pair[1]]) {
+        let rank = match parse(element)?.pop().map(|parsed| parsed.node) {
+            Some(Node::CreateSeqStmt(_)) => 0,
+            Some(Node::CreateStmt(_)) => 1,
+            Some(Node::ViewStmt(_)) => 2,
+            _ => 3,
+        };
+        elements.push((rank, element.to_owned()));
+    }
+    elements.sort_by_key(|(rank, _)| *rank);
+    Ok(elements.into_iter().map(|(_, element)| element).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classes_stand_in_their_order() {
+        assert!(CLASSES.iter().enumerate().all(|(at, (class, ..))| *class as usize == at));
+    }
+}

@@ -1,0 +1,42 @@
+//! COMMENT ON a relation, on a part of a relation, or on a schema.
+
+use rupg_sql::nodes::{Node, ObjectType};
+
+use crate::{Parsed, TableName, ddl::access::Class};
+
+/// What a comment is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Commented {
+    /// A table, a materialized view, an index or a sequence.
+    Relation(Class, TableName),
+    /// A column of any kind of relation.
+    Column(TableName, String),
+    /// A constraint of a table.
+    Constraint(TableName, String),
+    /// A schema.
+    Schema(String),
+}
+
+impl Parsed {
+    /// The subject and the text of such a comment. NULL is the empty text. `None` for any other statement.
+    pub fn comment(&self) -> Option<(Commented, String)> {
+        let Node::CommentStmt(comment) = &self.node else { return None };
+        let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };
+        let mut parts: Vec<String> = match comment.object.as_ref()? {
+            Node::List(parts) => parts.iter().flatten().filter_map(name).collect(),
+            other => vec![name(other)?],
+        };
+        let (last, second, third) = (parts.pop()?, parts.pop(), parts.pop());
+        let subject = match comment.objtype {
+            ObjectType::OBJECT_TABLE => Commented::Relation(Class::Table, (second, last)),
+            ObjectType::OBJECT_MATVIEW => Commented::Relation(Class::MaterializedView, (second, last)),
+            ObjectType::OBJECT_INDEX => Commented::Relation(Class::Index, (second, last)),
+            ObjectType::OBJECT_SEQUENCE => Commented::Relation(Class::Sequence, (second, last)),
+            ObjectType::OBJECT_COLUMN => Commented::Column((third, second?), last),
+            ObjectType::OBJECT_TABCONSTRAINT => Commented::Constraint((third, second?), last),
+            ObjectType::OBJECT_SCHEMA => Commented::Schema(last),
+            _ => return None,
+        };
+        Some((subject, comment.comment.as_deref().unwrap_or_default().to_owned()))
+    }
+}

@@ -1,0 +1,181 @@
+//! Statements about databases: CREATE, ALTER, DROP, COMMENT ON.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{Node, ObjectType, Str};
+
+use crate::parse::{
+    copy::{Said, option},
+    parsed::{Parsed, not_yet},
+};
+
+/// One of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DatabaseStatement {
+    /// CREATE.
+    Create {
+        /// The new one's name.
+        name: String,
+        /// OWNER.
+        owner: Option<String>,
+        /// TEMPLATE.
+        template: Option<String>,
+        /// ENCODING.
+        encoding: Option<String>,
+        /// LOCALE, or LC_COLLATE.
+        collation: Option<String>,
+        /// IS_TEMPLATE.
+        is_template: bool,
+        /// CONNECTION LIMIT.
+        connection_limit: Option<i32>,
+    },
+    /// DROP.
+    Drop {
+        /// Its name.
+        name: String,
+        /// IF EXISTS.
+        if_exists: bool,
+        /// WITH (FORCE).
+        force: bool,
+    },
+    /// RENAME TO.
+    Rename {
+        /// Its name.
+        name: String,
+        /// The new one.
+        to: String,
+    },
+    /// ALTER with options.
+    Alter {
+        /// Its name.
+        name: String,
+        /// CONNECTION LIMIT.
+        connection_limit: Option<i32>,
+    },
+    /// COMMENT.
+    Comment {
+        /// Its name.
+        name: String,
+        /// Empty for NULL.
+        text: String,
+    },
+}
+
+fn text(said: &Option<Str>) -> String {
+    said.as_deref().unwrap_or_default().to_owned()
+}
+
+fn word(node: &Option<Node>) -> String {
+    if let Some(Node::String(name)) = node { name.to_string() } else { String::new() }
+}
+
+impl DatabaseStatement {
+    /// `None` for another statement. 42601 with the position in bytes, 0A000 for what has to wait.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+        Ok(Some(match &statement.node {
+            Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
+            Node::DropdbStmt(drop) => {
+                let is_force =
+                    |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("force"));
+                let force = drop.options.iter().flatten().any(is_force);
+                DatabaseStatement::Drop { name: text(&drop.dbname), if_exists: drop.missing_ok, force }
+            }
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DATABASE => {
+                DatabaseStatement::Rename { name: text(&rename.subname), to: text(&rename.newname) }
+            }
+            Node::AlterDatabaseStmt(alter) => {
+                let said = |name: &str| alter.options.iter().flatten().any(|node| is_named(node, name));
+                match ["is_template", "allow_connections", "tablespace"].into_iter().find(|name| said(name)) {
+                    Some(name) => return Err(not_yet(&format!("ALTER DATABASE with {name}"))),
+                    None => DatabaseStatement::Alter {
+                        name: text(&alter.dbname),
+                        connection_limit: connection_limit(&alter.options)?,
+                    },
+                }
+            }
+            Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
+                DatabaseStatement::Comment { name: word(&comment.object), text: text(&comment.comment) }
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
+        let mut owner = None;
+        let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
+        for said in options.iter().flatten().filter_map(option) {
+            // DEFAULT is the same as nothing.
+            let value = if let Said::Text(text) = said.said { Some(text) } else { None };
+            match said.name.as_str() {
+                "template" => template = value,
+                "encoding" => encoding = value,
+                "locale" | "lc_collate" => collation = value,
+                "is_template" => is_template = value.is_none_or(|value| matches!(value.as_str(), "true" | "on" | "1")),
+                "owner" => owner = value,
+                "lc_ctype" | "connection_limit" | "strategy" | "oid" | "locale_provider" | "icu_locale"
+                | "collation_version" | "tablespace" | "allow_connections" => {}
+                other => {
+                    let message = format!("option \"{other}\" not recognized");
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at));
+                }
+            }
+        }
+        Ok(DatabaseStatement::Create {
+            name,
+            owner,
+            template,
+            encoding,
+            collation,
+            is_template,
+            connection_limit: connection_limit(options)?,
+        })
+    }
+}
+
+/// CONNECTION LIMIT, if it is said; −1 for no limit. 22023 below that.
+fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
+    let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
+        return Ok(None);
+    };
+    match said.arg {
+        None => Ok(Some(-1)),
+        Some(Node::Integer(limit @ -1..)) => Ok(Some(limit)),
+        Some(Node::Integer(limit)) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}")))
+        }
+        Some(_) => Err(Error::new(SqlState::SYNTAX_ERROR, "connection_limit requires an integer value")),
+    }
+}
+
+fn is_named(node: &Node, name: &str) -> bool {
+    matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_are_read() {
+        let of = |text: &str| DatabaseStatement::of(&crate::parse(text).unwrap()[0]);
+        let read = |text: &str| of(text).unwrap();
+        let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
+        let said = |text: &str| Some(text.to_owned());
+        let (template, encoding, collation) = (said("template0"), said("UTF8"), said("C"));
+        let expected = DatabaseStatement::Create {
+            connection_limit: None,
+            name: "My".into(),
+            owner: said("ann"),
+            template,
+            encoding,
+            collation,
+            is_template: false,
+        };
+        assert_eq!(read(create), Some(expected));
+        let drop = DatabaseStatement::Drop { name: "d".into(), if_exists: true, force: true };
+        assert_eq!(read("drop database if exists d with (force)"), Some(drop));
+        let rename = DatabaseStatement::Rename { name: "a".into(), to: "b".into() };
+        assert_eq!(read("alter database a rename to b"), Some(rename));
+        assert_eq!(read("drop table d"), None);
+        assert!(of("create database d nonsense 1").is_err());
+    }
+}

@@ -1,0 +1,137 @@
+//! CREATE, ALTER and DROP POLICY, and COMMENT ON POLICY, as data.
+
+use rupg_sql::{
+    Lexer,
+    nodes::{DropStmt, Node, ObjectType, RangeVar, Str},
+    token,
+};
+
+use crate::{
+    ddl::role::{RoleName, role_names},
+    parse::parsed::{Parsed, TableName},
+};
+
+/// A statement about one policy.
+#[derive(Clone, Debug)]
+pub struct PolicyStatement {
+    /// The policy's name.
+    pub name: String,
+    /// The policy's table.
+    pub table: TableName,
+    /// What happens to the policy.
+    pub action: PolicyAction,
+}
+
+/// What happens to a policy.
+#[derive(Clone, Debug)]
+pub enum PolicyAction {
+    /// CREATE.
+    Create {
+        /// As in [`crate::catalog::authority::Policy::command`].
+        command: u8,
+        /// PERMISSIVE.
+        permissive: bool,
+        /// Roles and conditions.
+        clauses: PolicyClauses,
+    },
+    /// ALTER; a clause that is left out stays.
+    Alter(PolicyClauses),
+    /// RENAME TO.
+    Rename(String),
+    /// COMMENT ON.
+    Comment(Option<String>),
+    /// DROP.
+    Drop {
+        /// IF EXISTS.
+        if_exists: bool,
+    },
+}
+
+/// The clauses that CREATE and ALTER POLICY share.
+#[derive(Clone, Debug)]
+pub struct PolicyClauses {
+    /// TO.
+    pub roles: Vec<RoleName>,
+    /// The text of USING, in its parentheses.
+    pub using: Option<String>,
+    /// The text of WITH CHECK, in its parentheses.
+    pub check: Option<String>,
+}
+
+pub(crate) fn text(said: &Option<Str>) -> String {
+    said.as_deref().unwrap_or_default().to_owned()
+}
+
+pub(crate) fn table_name(relation: &RangeVar) -> TableName {
+    (relation.schemaname.as_deref().map(str::to_owned), text(&relation.relname))
+}
+
+pub(crate) fn words(list: &[Option<Node>]) -> Vec<String> {
+    let word = |node: &Node| if let Node::String(word) = node { Some(word.to_string()) } else { None };
+    list.iter().flatten().filter_map(word).collect()
+}
+
+impl PolicyStatement {
+    /// `None` for another statement.
+    pub(crate) fn of(parsed: &Parsed) -> Option<Self> {
+        let clauses = |roles: &[Option<Node>]| {
+            let [using, check] = [token::USING, token::CHECK].map(|word| behind(parsed.text(), word));
+            PolicyClauses { roles: role_names(roles), using, check }
+        };
+        let (name, table, action) = match &parsed.node {
+            Node::CreatePolicyStmt(create) => {
+                let commands = [("select", b'r'), ("insert", b'a'), ("update", b'w'), ("delete", b'd')];
+                let command = commands.iter().find(|(name, _)| create.cmd_name.as_deref() == Some(name));
+                let (command, permissive) = (command.map_or(b'*', |(_, letter)| *letter), create.permissive);
+                (
+                    &create.policy_name,
+                    &create.table,
+                    PolicyAction::Create { command, permissive, clauses: clauses(&create.roles) },
+                )
+            }
+            Node::AlterPolicyStmt(alter) => {
+                (&alter.policy_name, &alter.table, PolicyAction::Alter(clauses(&alter.roles)))
+            }
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_POLICY => {
+                (&rename.subname, &rename.relation, PolicyAction::Rename(text(&rename.newname)))
+            }
+            Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_POLICY => {
+                let DropStmt { objects, missing_ok, .. } = &**drop;
+                return Self::listed(objects.first()?, PolicyAction::Drop { if_exists: *missing_ok });
+            }
+            Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_POLICY => {
+                return Self::listed(
+                    &comment.object,
+                    PolicyAction::Comment(comment.comment.as_deref().map(str::to_owned)),
+                );
+            }
+            _ => return None,
+        };
+        Some(PolicyStatement { name: text(name), table: table_name(table.as_deref()?), action })
+    }
+
+    /// `object` lists schema, table and policy.
+    fn listed(object: &Option<Node>, action: PolicyAction) -> Option<Self> {
+        let Some(Node::List(list)) = object else { return None };
+        let mut words = words(list);
+        let (name, table) = (words.pop()?, words.pop()?);
+        Some(PolicyStatement { name, table: (words.pop(), table), action })
+    }
+}
+
+/// The text in parentheses behind a keyword that stands in no parentheses itself.
+fn behind(text: &str, keyword: u16) -> Option<String> {
+    let mut lexer = Lexer::new(text);
+    let (mut depth, mut last, mut start) = (0, 0, None);
+    loop {
+        let token = lexer.next_token().ok().filter(|token| token.kind != 0)?;
+        match &text[token.start..token.end] {
+            "(" if depth == 0 && last == keyword => (start, depth) = (Some(token.start), 1),
+            "(" => depth += 1,
+            ")" if depth == 1 && start.is_some() => return Some(text[start?..token.end].to_owned()),
+            ")" => depth -= 1,
+            _ => {}
+        }
+        last = token.kind;
+    }
+}

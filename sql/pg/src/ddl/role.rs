@@ -1,0 +1,376 @@
+//! Statements about roles: CREATE, ALTER and DROP of ROLE, USER and GROUP, memberships, settings; and texts without their passwords.
+
+use std::fmt;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    Lexer,
+    nodes::{GrantRoleStmt, Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
+    token,
+};
+
+use crate::parse::{parsed::Parsed, settings::Assignment};
+
+/// What PASSWORD says.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Password {
+    /// NULL: the role has none any more.
+    Removed,
+    /// The password itself, or a hash of it.
+    Said(String),
+}
+
+/// Statements end up in logs; passwords must not.
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Password::Removed { "Removed" } else { "Said(…)" })
+    }
+}
+
+/// Options of CREATE and ALTER ROLE; `None` for those that are not said.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoleOptions {
+    /// SUPERUSER.
+    pub superuser: Option<bool>,
+    /// INHERIT.
+    pub inherit: Option<bool>,
+    /// CREATEROLE.
+    pub create_role: Option<bool>,
+    /// CREATEDB.
+    pub create_db: Option<bool>,
+    /// LOGIN. CREATE always says it: USER means LOGIN, ROLE and GROUP do not.
+    pub can_login: Option<bool>,
+    /// REPLICATION.
+    pub replication: Option<bool>,
+    /// BYPASSRLS.
+    pub bypass_rls: Option<bool>,
+    /// CONNECTION LIMIT, −1 for none.
+    pub connection_limit: Option<i32>,
+    /// PASSWORD.
+    pub password: Option<Password>,
+    /// VALID UNTIL, a timestamp as text.
+    pub valid_until: Option<String>,
+    /// SYSID, which PostgreSQL reads and does not follow.
+    pub has_sysid: bool,
+    /// IN ROLE: the roles that the role becomes a member of.
+    pub member_of: Vec<RoleName>,
+    /// ROLE: the role's new members.
+    pub members: Vec<RoleName>,
+    /// ADMIN: the role's new members with the admin option.
+    pub admins: Vec<RoleName>,
+}
+
+/// A role as a statement names it. PUBLIC is the name `public`, which no role can have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoleName {
+    /// By its name.
+    Named(String),
+    /// CURRENT_ROLE, CURRENT_USER.
+    Current,
+    /// SESSION_USER.
+    Session,
+}
+
+/// GRANT and REVOKE of roles; ALTER GROUP … ADD USER and DROP USER.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MembershipChange {
+    /// GRANT; otherwise REVOKE.
+    pub grants: bool,
+    /// The roles that get or lose members.
+    pub roles: Vec<RoleName>,
+    /// The members.
+    pub members: Vec<RoleName>,
+    /// WITH ADMIN OPTION, or ADMIN OPTION FOR.
+    pub admin: bool,
+    /// GRANTED BY.
+    pub grantor: Option<RoleName>,
+}
+
+/// One of these statements.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoleStatement {
+    /// CREATE ROLE.
+    Create {
+        /// The new role.
+        name: String,
+        /// What is said of it.
+        options: RoleOptions,
+    },
+    /// ALTER ROLE with options.
+    Alter {
+        /// The role.
+        role: RoleName,
+        /// What changes.
+        options: RoleOptions,
+    },
+    /// ALTER ROLE … RENAME TO.
+    Rename {
+        /// The role.
+        role: String,
+        /// Its new name.
+        to: String,
+    },
+    /// A change of memberships, and its command tag.
+    Membership(MembershipChange, &'static str),
+    /// ALTER ROLE … SET and ALTER DATABASE … SET: a default for new sessions.
+    Set {
+        /// `None`: all roles.
+        role: Option<RoleName>,
+        /// `None`: all databases.
+        database: Option<String>,
+        /// The change.
+        assignment: Assignment,
+        /// The command tag.
+        tag: &'static str,
+    },
+    /// COMMENT ON ROLE.
+    Comment {
+        /// The role.
+        role: String,
+        /// `None` removes the comment.
+        text: Option<String>,
+    },
+    /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
+    LoginRules(Option<String>),
+    /// DROP ROLE.
+    Drop {
+        /// The roles, in the order of the text.
+        roles: Vec<String>,
+        /// IF EXISTS.
+        if_exists: bool,
+    },
+}
+
+impl RoleStatement {
+    /// `None` for another statement. 42601 with the position in bytes.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+        let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
+        Ok(Some(match &statement.node {
+            Node::CreateRoleStmt(create) => {
+                let mut options = RoleOptions::parse(&create.options)?;
+                options.can_login.get_or_insert(create.stmt_type == RoleStmtType::ROLESTMT_USER);
+                RoleStatement::Create { name: said(&create.role), options }
+            }
+            Node::AlterRoleStmt(alter) => {
+                let role = alter.role.as_deref().map_or(RoleName::Current, role_name);
+                let options = RoleOptions::parse(&alter.options)?;
+                if options.members.is_empty() {
+                    return Ok(Some(RoleStatement::Alter { role, options }));
+                }
+                let (grants, members) = (alter.action > 0, options.members);
+                RoleStatement::Membership(
+                    MembershipChange { grants, roles: vec![role], members, admin: false, grantor: None },
+                    "ALTER ROLE",
+                )
+            }
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
+                RoleStatement::Rename { role: said(&rename.subname), to: said(&rename.newname) }
+            }
+            Node::CommentStmt(comment)
+                if comment.objtype == ObjectType::OBJECT_ROLE
+                    && let Some(Node::String(role)) = &comment.object =>
+            {
+                let text = Some(said(&comment.comment)).filter(|text| !text.is_empty());
+                RoleStatement::Comment { role: role.to_string(), text }
+            }
+            Node::DropRoleStmt(drop) => {
+                let mut roles = Vec::new();
+                for role in drop.roles.iter().flatten() {
+                    let Node::RoleSpec(role) = role else { continue };
+                    let RoleName::Named(name) = role_name(role) else {
+                        let message = "cannot use special role specifier in DROP ROLE";
+                        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                    };
+                    roles.push(name);
+                }
+                RoleStatement::Drop { roles, if_exists: drop.missing_ok }
+            }
+            Node::GrantRoleStmt(grant) => RoleStatement::Membership(
+                MembershipChange::of(grant)?,
+                if grant.is_grant { "GRANT ROLE" } else { "REVOKE ROLE" },
+            ),
+            Node::AlterRoleSetStmt(alter) => {
+                let Some(set) = &alter.setstmt else { return Ok(None) };
+                let (role, database) =
+                    (alter.role.as_deref().map(role_name), alter.database.as_deref().map(str::to_owned));
+                RoleStatement::Set { role, database, assignment: Assignment::of(set)?, tag: "ALTER ROLE" }
+            }
+            Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::of).transpose()? {
+                Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
+                _ => return Err(missing("ALTER SYSTEM for another setting than hba")),
+            },
+            Node::AlterDatabaseSetStmt(alter) => {
+                let Some(set) = &alter.setstmt else { return Ok(None) };
+                let database = Some(said(&alter.dbname));
+                RoleStatement::Set { role: None, database, assignment: Assignment::of(set)?, tag: "ALTER DATABASE" }
+            }
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl MembershipChange {
+    fn of(grant: &GrantRoleStmt) -> Result<Self> {
+        let role = |node: &Node| match node {
+            Node::AccessPriv(role) if role.cols.is_empty() => {
+                Ok(RoleName::Named(role.priv_name.as_deref().unwrap_or_default().to_owned()))
+            }
+            _ => Err(Error::new(
+                SqlState::INVALID_GRANT_OPERATION,
+                "column names cannot be included in GRANT/REVOKE ROLE",
+            )),
+        };
+        // The grammar also takes the options of PostgreSQL 16.
+        let is_admin = |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("admin") && said.arg == Some(Node::Boolean(grant.is_grant)));
+        if !grant.opt.iter().flatten().all(is_admin) {
+            return Err(missing("an option of a membership other than ADMIN OPTION"));
+        }
+        Ok(MembershipChange {
+            grants: grant.is_grant,
+            roles: grant.granted_roles.iter().flatten().map(role).collect::<Result<_>>()?,
+            members: role_names(&grant.grantee_roles),
+            admin: !grant.opt.is_empty(),
+            grantor: grant.grantor.as_deref().map(role_name),
+        })
+    }
+}
+
+impl RoleOptions {
+    fn parse(list: &[Option<Node>]) -> Result<Self> {
+        let (mut options, mut seen) = (RoleOptions::default(), Vec::new());
+        for node in list.iter().flatten() {
+            let Node::DefElem(option) = node else { continue };
+            let name = option.defname.as_deref().unwrap_or_default();
+            if seen.contains(&name) {
+                let error = Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options");
+                return Err(error.with_position(usize::try_from(option.location).ok()));
+            }
+            seen.push(name);
+            let (mut on, mut number, mut text, mut roles) = (None, None, None, Vec::new());
+            match &option.arg {
+                Some(Node::Boolean(said)) => on = Some(*said),
+                Some(Node::List(said)) => roles = role_names(said),
+                Some(Node::Integer(said)) => number = Some(*said),
+                Some(Node::String(said)) => text = Some(said.to_string()),
+                _ => {}
+            }
+            match name {
+                "superuser" => options.superuser = on,
+                "inherit" => options.inherit = on,
+                "createrole" => options.create_role = on,
+                "createdb" => options.create_db = on,
+                "canlogin" => options.can_login = on,
+                "isreplication" => options.replication = on,
+                "bypassrls" => options.bypass_rls = on,
+                "connectionlimit" => options.connection_limit = number,
+                "password" => options.password = Some(text.map_or(Password::Removed, Password::Said)),
+                "validUntil" => options.valid_until = text,
+                "sysid" => options.has_sysid = true,
+                "addroleto" => options.member_of = roles,
+                "rolemembers" => options.members = roles,
+                "adminmembers" => options.admins = roles,
+                _ => return Err(missing(&format!("the option {name} of a role"))),
+            }
+        }
+        Ok(options)
+    }
+}
+
+pub(crate) fn role_names(list: &[Option<Node>]) -> Vec<RoleName> {
+    let name = |node: &Node| if let Node::RoleSpec(role) = node { Some(role_name(role)) } else { None };
+    list.iter().flatten().filter_map(name).collect()
+}
+
+pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
+    match role.roletype {
+        RoleSpecType::ROLESPEC_CSTRING => RoleName::Named(role.rolename.as_deref().unwrap_or_default().to_owned()),
+        // There is no role of that name, and none can be made.
+        RoleSpecType::ROLESPEC_PUBLIC => RoleName::Named("public".to_owned()),
+        RoleSpecType::ROLESPEC_SESSION_USER => RoleName::Session,
+        _ => RoleName::Current,
+    }
+}
+
+fn missing(what: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))
+}
+
+fn is_role(kind: u16) -> bool {
+    matches!(kind, token::ROLE | token::USER | token::GROUP_P)
+}
+
+/// `text` up to the first password that a statement about roles says in it: what others may see of it. The text may be cut off.
+pub fn without_passwords(text: &str) -> &str {
+    if !text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"password")) {
+        return text;
+    }
+    let mut lexer = Lexer::new(text);
+    let (mut last, mut end, mut about_role) = (0, 0, false);
+    while let Ok(token) = lexer.next_token() {
+        if token.kind == 0 {
+            return text;
+        }
+        about_role |= matches!(last, token::CREATE | token::ALTER) && is_role(token.kind);
+        (last, end) = (token.kind, token.end);
+        if about_role && last == token::PASSWORD {
+            break;
+        }
+    }
+    &text[..end]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_are_read() {
+        let parsed = |text: &str| RoleStatement::of(&crate::parse(text).unwrap()[0]).unwrap();
+        let create = parsed("CREATE USER ann SUPERUSER PASSWORD 'pencil' CONNECTION LIMIT 3 VALID UNTIL '2030-01-01'");
+        let options = RoleOptions {
+            superuser: Some(true),
+            can_login: Some(true),
+            connection_limit: Some(3),
+            password: Some(Password::Said("pencil".into())),
+            valid_until: Some("2030-01-01".into()),
+            ..RoleOptions::default()
+        };
+        assert!(!format!("{create:?}").contains("pencil"));
+        assert_eq!(create, Some(RoleStatement::Create { name: "ann".into(), options }));
+        let options = RoleOptions {
+            replication: Some(false),
+            bypass_rls: Some(true),
+            password: Some(Password::Removed),
+            ..RoleOptions::default()
+        };
+        let alter = parsed("ALTER ROLE CURRENT_USER NOREPLICATION BYPASSRLS PASSWORD NULL");
+        assert_eq!(alter, Some(RoleStatement::Alter { role: RoleName::Current, options }));
+        let rename = RoleStatement::Rename { role: "a".into(), to: "B".into() };
+        assert_eq!(parsed("ALTER GROUP a RENAME TO \"B\""), Some(rename));
+        let drop = RoleStatement::Drop { roles: vec!["a".into(), "b".into()], if_exists: true };
+        assert_eq!(parsed("DROP USER IF EXISTS a, b"), Some(drop));
+        assert_eq!(parsed("CREATE USER MAPPING FOR a SERVER s"), None);
+        let state =
+            |text: &str| RoleStatement::of(&crate::parse(text).unwrap()[0]).unwrap_err().state().as_str().to_owned();
+        assert_eq!(state("CREATE ROLE a LOGIN NOLOGIN"), "42601");
+        assert_eq!(state("GRANT a TO b WITH INHERIT FALSE"), "0A000");
+        assert_eq!(state("ALTER ROLE a SET work_mem FROM CURRENT"), "0A000");
+        assert_eq!(state("DROP ROLE current_user"), "22023");
+    }
+
+    #[test]
+    fn passwords_are_left_out_wherever_they_stand() {
+        for (text, shown) in [
+            ("select password from users", "select password from users"),
+            ("ALTER ROLE a PASSWORD 'secret'", "ALTER ROLE a PASSWORD"),
+            (
+                "select 1; create /* x */ user \"a\" encrypted Password $$secret$$",
+                "select 1; create /* x */ user \"a\" encrypted Password",
+            ),
+            ("select 1a; alter user a password 'secret'", "select"),
+            ("insert into users (password) values ('cut o", "insert into users (password) values ("),
+        ] {
+            assert_eq!(without_passwords(text), shown);
+        }
+    }
+}

@@ -1,0 +1,506 @@
+//! Statements that make objects, written from what the objects are and not from what was said: what `pg_get_viewdef` and its kin show, and
+//! what is kept of an object when a table or another object that it is made of gets other names.
+
+use rupg_analyze::view_query;
+use rupg_catalog::{Column, RelKind};
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
+use rupg_sql::Lexer;
+use rupg_types::Value;
+
+use crate::{
+    Address, Facts, Names,
+    catalog::{relations, session_types, types},
+    deparse::{
+        display::{Display, tidied},
+        only,
+    },
+    oids,
+    oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
+    parse::parsed::{qualified, quoted},
+    runtime::Runtime,
+};
+
+/// Functions that show a definition, with `pg_proc.oid` of the form that takes the object's oid alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Shown {
+    /// `pg_get_viewdef`
+    View = 1641,
+    /// `pg_get_ruledef`
+    Rule = 1573,
+    /// `pg_get_triggerdef`
+    Trigger = 1662,
+    /// `pg_get_functiondef`
+    Function = 2098,
+    /// `pg_get_function_arguments`
+    Arguments = 2162,
+    /// `pg_get_function_identity_arguments`
+    IdentityArguments = 2232,
+    /// `pg_get_function_result`
+    Result = 2165,
+    /// `pg_get_constraintdef`
+    Constraint = 1387,
+    /// `pg_get_function_sqlbody`
+    SqlBody = 6197,
+    /// `pg_get_partkeydef`
+    PartitionKey = 3352,
+    /// `pg_get_partition_constraintdef`
+    PartitionConstraint = 3408,
+}
+
+/// An index as `pg_get_indexdef` and `pg_get_expr` show it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownIndex {
+    /// CREATE INDEX.
+    pub definition: ShownExpression,
+    /// Its keys.
+    pub columns: Vec<String>,
+    /// Keys that are no columns.
+    pub expressions: Option<ShownExpression>,
+    /// Which rows it has; `None`: all.
+    pub predicate: Option<ShownExpression>,
+}
+
+/// A rule that changes statements which write rows: a row of `pg_rewrite`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// `pg_class.oid` of the table or view that it is of.
+    pub relation: u32,
+    /// `ev_type`: `2` UPDATE, `3` INSERT, `4` DELETE.
+    pub event: char,
+    /// DO INSTEAD.
+    pub instead: bool,
+}
+
+/// An expression of a table as `pg_get_expr` shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownExpression {
+    /// With all parentheses.
+    pub plain: String,
+    /// With those that are needed.
+    pub pretty: String,
+}
+
+/// What ALTER TABLE has made of a table's names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Altered {
+    /// Its id.
+    pub table: u32,
+    /// Its schema and name from now on.
+    pub name: (String, String),
+    /// New names of the visible columns that were there, in their order; `None` for one that is gone.
+    pub columns: Vec<Option<String>>,
+    /// Names of the new columns. USING and NATURAL JOIN must keep their meaning beside them.
+    pub added: Vec<String>,
+    /// Old and new names of its renamed unique constraints.
+    pub constraints: Vec<(String, String)>,
+}
+
+impl Names {
+    /// What PostgreSQL's function shows of the object with this oid; `None` where there is no such object. `schemas`: the search path, by which
+    /// names are said without their schema. `pretty`: the function's second argument.
+    pub fn shown(&self, what: Shown, oid: u32, (schemas, pretty): (&[String], bool)) -> Result<Option<String>> {
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        self.shown_with(what, (oid, pretty), &facts)
+    }
+
+    /// The value of one of PostgreSQL's functions about the catalog, by its `pg_proc.oid`.
+    pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let runtime = Runtime::naming(&facts, self);
+        let unknown = || Error::internal(format!("function {function} has no body"));
+        let (kernel, row) = rupg_func::kernel(function).zip(builtin::proc_by_oid(function)).ok_or_else(unknown)?;
+        kernel(
+            &Call { session: &runtime, args: row.argtypes, ret: row.rettype, variadic: false, want: None },
+            arguments,
+        )
+    }
+
+    /// The defaults of a function's arguments, with commas between. `None` for an oid of anything else.
+    pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<String>> {
+        let made = self.catalog().function(function).map(|known| known.argtypes.len().max(known.allargtypes.len()));
+        let own = || builtin::proc_by_oid(function).map(|row| row.allargtypes.unwrap_or(row.argtypes).len());
+        let Some(count) = made.or_else(own) else { return Ok(None) };
+        let defaults =
+            (1..=count as i32).filter_map(|number| self.default_of_argument(function, number, schemas).transpose());
+        Ok(Some(defaults.collect::<Result<Vec<_>>>()?.join(", ")))
+    }
+
+    /// What DEFAULT and GENERATED of a relation's columns say, with the columns' places among the visible ones, from 1.
+    /// `schemas`: the search path, by which types and functions are said without their schema.
+    pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
+        let own = self.catalog().defaults().filter(|default| default.relation == oid);
+        own.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
+    }
+
+    /// What CHECK of a table says; `expr` is what the user has said.
+    pub fn shown_check(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
+        const NAME: &str = "shown";
+        let (oid, mut names) = (oid_of(table), self.clone());
+        let gone = || Error::internal(format!("table {table} has gone"));
+        let (schema, name) = self.relation(oid).ok_or_else(gone)?;
+        names.make(&format!("ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})", qualified(schema, name)))?;
+        let made = names.catalog().constraints_of(oid).find(|made| made.name == NAME);
+        let stored = made.and_then(|made| made.expr.clone()).ok_or_else(gone)?;
+        names.shown_expression(&stored, oid, schemas)
+    }
+
+    /// The same of an expression of any type.
+    pub fn shown_value(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
+        let ShownExpression { plain, pretty } = self.shown_check(table, &format!("num_nulls({expr}) = 0"), schemas)?;
+        let argument = |text: &str| {
+            let inner = text.split_once("num_nulls(").and_then(|(_, rest)| rest.rsplit_once(") = 0"));
+            inner.map(|(inner, _)| inner.to_owned()).ok_or_else(|| Error::internal("an expression without a text"))
+        };
+        Ok(ShownExpression { plain: argument(&plain)?, pretty: argument(&pretty)? })
+    }
+
+    /// An index that `statement` makes, unless it is there.
+    pub fn shown_index(&self, name: &str, statement: &str, schemas: &[String]) -> Result<ShownIndex> {
+        const PG_GET_INDEXDEF: u32 = 2507;
+        let found = |names: &Names| {
+            let mut all = names.catalog().relations();
+            let index = all.find(|relation| relation.name == name && relation.index.is_some())?;
+            Some((index.oid, index.index.clone()?))
+        };
+        let mut names = self.clone();
+        if found(&names).is_none() {
+            names.make(statement)?;
+        }
+        let prepared = Display::new(&names, schemas).finish()?;
+        let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
+        let shown = |number: i32, pretty: bool| {
+            let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
+            match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
+                Value::Text(text) => Ok(tidied(&text)),
+                _ => Err(Error::internal(format!("index {name} has no text"))),
+            }
+        };
+        let numbers = 1..=i32::from(index.key_count);
+        let columns: Vec<String> = numbers.map(|number| shown(number, false)).collect::<Result<_>>()?;
+        let expression = |stored: Option<&str>| {
+            stored.map(|stored| names.shown_expression(stored, index.table, schemas)).transpose()
+        };
+        Ok(ShownIndex {
+            definition: ShownExpression { plain: shown(0, false)?, pretty: shown(0, true)? },
+            columns,
+            expressions: expression(index.exprs.as_deref())?,
+            predicate: expression(index.predicate.as_deref())?,
+        })
+    }
+
+    /// `stored`: the expression as the crates behind the door keep it.
+    pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
+        const PG_GET_EXPR: u32 = 2509;
+        let mut display = Display::new(self, schemas);
+        let (stored, names) = (display.stored(stored)?, display.finish()?);
+        let shown = |pretty: bool| {
+            let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
+            match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
+                Value::Text(text) => Ok(tidied(&text)),
+                _ => Err(Error::internal("an expression without a text")),
+            }
+        };
+        Ok(ShownExpression { plain: shown(false)?, pretty: shown(true)? })
+    }
+
+    /// `pg_get_function_arg_default`: the default of a function's argument with this number, from 1.
+    pub fn default_of_argument(&self, function: u32, number: i32, schemas: &[String]) -> Result<Option<String>> {
+        const SHOWS: u32 = 3808;
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let runtime = Runtime::naming(&facts, self);
+        types::use_types(session_types::of(self.catalog(), true));
+        let kernel = rupg_func::kernel(SHOWS).ok_or_else(|| Error::internal("no defaults of arguments"))?;
+        let (args, ret) = (&[crate::oid::OID, crate::oid::INT4], crate::oid::TEXT);
+        let call = Call { session: &runtime, args, ret, variadic: false, want: None };
+        match kernel(&call, &[Value::Oid(function), Value::Int4(number)])? {
+            Value::Text(text) => Ok(Some(text)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The statements that make the operators of an object, as they are now; none when all are gone.
+    pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
+        let (room, facts) = (oids::of_object(id), Facts { schemas: Vec::new(), ..Facts::default() });
+        // Without a search path every name has its schema.
+        let shown =
+            |kind: u32, oid: u32| Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &facts)?.unwrap_or_default());
+        let named = |oid: u32| {
+            let known = self.catalog().operator(oid).map(|row| (row.namespace, row.name.as_str()));
+            let known = known.or_else(|| builtin::operator_by_oid(oid).map(|row| (row.namespace, row.name)));
+            let (schema, name) = known.ok_or_else(|| Error::internal(format!("operator {oid} has gone")))?;
+            Ok::<_, Error>(format!("{}.{name}", shown(crate::oid::REGNAMESPACE, schema)?))
+        };
+        let defined = self.catalog().operators().filter(|row| room.contains(&row.oid) && row.code != 0);
+        let mut statements = Vec::new();
+        for row in defined {
+            let mut clauses = vec![format!("FUNCTION = {}", shown(crate::oid::REGPROC, row.code)?)];
+            for (clause, oid) in [("LEFTARG", row.left), ("RIGHTARG", row.right)] {
+                if oid != 0 {
+                    clauses.push(format!("{clause} = {}", shown(crate::oid::REGTYPE, oid)?));
+                }
+            }
+            for (clause, oid) in [("COMMUTATOR", row.commutator), ("NEGATOR", row.negator)] {
+                if oid != 0 {
+                    clauses.push(format!("{clause} = OPERATOR({})", named(oid)?));
+                }
+            }
+            for (clause, oid) in [("RESTRICT", row.restrict), ("JOIN", row.join)] {
+                if oid != 0 {
+                    clauses.push(format!("{clause} = {}", shown(crate::oid::REGPROC, oid)?));
+                }
+            }
+            clauses.extend(row.can_hash.then(|| "HASHES".to_owned()));
+            clauses.extend(row.can_merge.then(|| "MERGES".to_owned()));
+            statements.push(format!("CREATE OPERATOR {} ({})", named(row.oid)?, clauses.join(", ")));
+        }
+        Ok(statements)
+    }
+
+    /// All comments. A table's column has its place among the visible columns, from 1.
+    pub fn comments(&self) -> impl Iterator<Item = (Address, &str)> {
+        self.catalog().descriptions().map(|(of, text)| (Address::of(of), text))
+    }
+
+    /// All rules that change statements.
+    pub fn rules(&self) -> Vec<Rule> {
+        let rules = self.catalog().rules().filter(|rule| rule.event != oids::VIEWS);
+        let rule = |rule: &rupg_catalog::Rule| Rule {
+            oid: rule.oid,
+            name: rule.name.clone(),
+            relation: rule.relation,
+            event: char::from(rule.event),
+            instead: rule.instead,
+        };
+        rules.map(rule).collect()
+    }
+
+    /// `reloptions` of a view; none for another object.
+    pub fn options_of_view(&self, id: u32) -> Vec<String> {
+        let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
+        view.map(|view| view.options.clone()).unwrap_or_default()
+    }
+
+    /// `attnum` and name of the columns of a view or of a composite type.
+    pub fn column_names(&self, id: u32) -> Vec<(u32, String)> {
+        let room = oids::of_object(id);
+        let columns = self.catalog().relations().filter(|own| room.contains(&own.oid)).flat_map(|own| &own.columns);
+        (1..)
+            .zip(columns)
+            .filter(|(_, column)| !column.dropped)
+            .map(|(number, column)| (number, column.name.clone()))
+            .collect()
+    }
+
+    /// Names, types and type modifiers of the columns of a view; none for another object.
+    pub fn columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
+        let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
+        let columns = view.into_iter().flat_map(|view| &view.columns);
+        columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect()
+    }
+
+    /// Name, type and type modifier of each attribute of a composite type; `None` for another object.
+    pub fn columns_of_composite(&self, id: u32) -> Option<Vec<(String, u32, i32)>> {
+        let room = oids::of_object(id);
+        let own = self.catalog().relations().find(|own| own.kind == RelKind::Composite && room.contains(&own.oid))?;
+        let columns = own.columns.iter().filter(|column| !column.dropped);
+        Some(columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect())
+    }
+
+    /// `attnum` and type of each attribute of a composite type; none for another object.
+    pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
+        let room = oids::of_object(id);
+        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
+        let columns = (1..).zip(own.flat_map(|relation| &relation.columns));
+        columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
+    }
+
+    /// The oid here of a view, function or trigger.
+    pub fn oid_of_object(&self, id: u32) -> Option<u32> {
+        let (catalog, room) = (self.catalog(), oids::of_object(id));
+        let views = catalog.relations().filter(|relation| relation.kind == RelKind::View).map(|view| view.oid);
+        let functions = catalog.functions().map(|function| function.oid);
+        views.chain(functions).chain(catalog.triggers().map(|trigger| trigger.oid)).find(|oid| room.contains(oid))
+    }
+
+    fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
+        if what == Shown::View && (!pretty || self.is_misshown(oid, facts)?) {
+            return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
+        }
+        let function = what as u32;
+        let unknown = || Error::internal(format!("function {function} has no body"));
+        let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
+        let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
+        let names = Display::new(self, &facts.schemas).finish()?;
+        let runtime = Runtime::naming(facts, &names);
+        if what == Shown::Function {
+            types::use_types(session_types::of(names.catalog(), true));
+        }
+        let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
+        let arguments = [Value::Oid(oid), Value::Bool(pretty)];
+        match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
+            Value::Text(text) if what == Shown::View => {
+                let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
+                Ok(Some(with_tables(&format!("{plain};"), &text)))
+            }
+            Value::Text(text) => Ok(Some(tidied(&text))),
+            _ => Ok(None),
+        }
+    }
+
+    /// The condition of a policy as `pg_get_expr` shows it. `id` is the object id of its view.
+    pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
+        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let runtime = Runtime::naming(&facts, self);
+        let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
+        let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
+        let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
+        // A subquery is indented by one level less in an expression than in a query.
+        let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
+        Ok(condition.strip_prefix(' ').unwrap_or(condition).replace("\n        ", "\n"))
+    }
+
+    /// The query of one of PostgreSQL's own views, by its `pg_class.oid`; `None` for another relation.
+    pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
+        let Some(place) = relations::all().iter().position(|known| known.oid == oid) else { return Ok(None) };
+        let mut names = Names::new();
+        names.add_own(place)?;
+        let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
+        let facts = Facts { schemas, ..Facts::default() };
+        Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
+    }
+
+    /// True for a view whose query the `rupg` crates would show with wrong types or operators.
+    fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
+        let mut display = Display::new(self, &facts.schemas);
+        let Some(query) = view_query(&Runtime::naming(facts, self), view)? else { return Ok(false) };
+        let mut prepared = query.clone();
+        display.query(&mut prepared);
+        crate::compat::merged_columns::make_unique(&mut prepared);
+        only::mark(&mut prepared, &Runtime::naming(facts, self))?;
+        Ok(prepared != query)
+    }
+
+    /// The query of a view, with the names of `now`.
+    pub(crate) fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
+        let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
+            return Ok(None);
+        };
+        let Some(mut query) = view_query(&Runtime::naming(facts, self), oid)? else { return Ok(None) };
+        let mut display = Display::new(now, &facts.schemas);
+        display.query(&mut query);
+        crate::compat::merged_columns::make_unique(&mut query);
+        let now = display.finish()?;
+        let only = only::mark(&mut query, &Runtime::naming(facts, &now))?;
+        // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
+        if let [only] = query.relations.as_slice() {
+            query.relations.push(only.clone());
+        }
+        let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
+        let text = rupg_func::view_statement(&query, &view.name, &columns, &Runtime::naming(facts, &now))?;
+        let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| only.write(tidied(query)));
+        query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
+    }
+
+    /// A query with the schemas of the aggregates that the search path lacks. rupg writes them without.
+    fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
+        let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
+        let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
+        let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));
+        let (mut lexer, mut out, mut copied) = (Lexer::new(query), String::new(), 0);
+        while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+            let is_call = query[token.end..].starts_with('(') && !query[..token.start].ends_with('.');
+            if let Some(own) = hidden.iter().find(|own| is_call && quoted(&own.name) == query[token.start..token.end]) {
+                out.extend([&query[copied..token.start], &quoted(&own.schema), "."]);
+                copied = token.start;
+            }
+        }
+        Ok(out + &query[copied..])
+    }
+
+    /// The same names after ALTER TABLE.
+    pub fn altered(&self, altered: &Altered) -> Result<Names> {
+        let mut names = self.clone();
+        let oid = oid_of(altered.table);
+        let (schema, name) = &altered.name;
+        let namespace = names.namespace(schema)?;
+        let known = self.catalog().relation(oid).map(|known| (known.namespace, known.name.clone()));
+        let mut catalog = rupg_catalog::Catalog::clone(names.catalog());
+        if known.as_ref().is_some_and(|(known, _)| *known != namespace) {
+            catalog.set_relation_namespace(oid, namespace)?;
+        }
+        if known.is_some_and(|(_, known)| known != *name) {
+            catalog.rename_relation(oid, name)?;
+        }
+        for (number, column) in (1..).zip(&altered.columns) {
+            // A dropped column keeps its place, with an empty name.
+            catalog.rename_column(oid, number, column.as_deref().unwrap_or_default())?;
+        }
+        for (old, new) in &altered.constraints {
+            if let Some(constraint) = self.catalog().constraints_of(oid).find(|own| own.name == *old) {
+                catalog.rename_constraint(constraint.oid, new)?;
+            }
+        }
+        // No statement reads them yet, so their types do not matter.
+        for name in &altered.added {
+            catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
+        }
+        names.set_catalog(catalog);
+        names.call(oid, schema, name);
+        Ok(names)
+    }
+}
+
+/// A statement about a function without its body, if the body is a string. Such a body is not read before the function runs.
+pub fn without_body(text: &str) -> String {
+    let (mut lexer, mut before) = (Lexer::new(text), 0);
+    while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
+        if (before, token.kind) == (rupg_sql::token::AS, rupg_sql::token::SCONST) {
+            return format!("{} {}", &text[..token.start], &text[token.end..]);
+        }
+        before = token.kind;
+    }
+    text.to_owned()
+}
+
+/// The statement is COMMENT ON.
+pub fn is_comment(statement: &str) -> bool {
+    statement.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("comment"))
+}
+
+/// A view's query as `pretty` shows it, with the names of tables before columns that `plain` has: PostgreSQL 15 says them in both forms. The
+/// two differ in these names and in parentheses alone.
+fn with_tables(plain: &str, pretty: &str) -> String {
+    let words = |text: &str| {
+        let (mut lexer, mut found) = (Lexer::new(text), Vec::new());
+        while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
+            found.push((token.start, text[token.start..token.end].to_owned()));
+        }
+        found
+    };
+    let (full, shown) = (words(plain), words(pretty));
+    let is = |at: usize, word: &str| full.get(at).is_some_and(|(_, known)| known == word);
+    let (mut at, mut copied, mut out) = (0, 0, String::new());
+    for (number, (start, word)) in shown.iter().enumerate() {
+        while (is(at, "(") || is(at, ")")) && !is(at, word) {
+            at += 1;
+        }
+        let is_schema = shown.get(number + 1).is_some_and(|(_, next)| next == ".");
+        if !is_schema && is(at + 1, ".") && is(at + 2, word) {
+            out.push_str(&pretty[copied..*start]);
+            out.push_str(&format!("{}.", full[at].1));
+            (copied, at) = (*start, at + 3);
+        } else if is(at, word) {
+            at += 1;
+        } else {
+            return pretty.to_owned();
+        }
+    }
+    out + &pretty[copied..]
+}

@@ -1,0 +1,163 @@
+//! Prepares expressions for `pg_get_viewdef` and its kin, so that a dump means the same when it is restored.
+//!
+//! The `rupg` crates write every operator without its schema. `pg_dump` restores with an empty search path, where `=` compares `citext` as `text`.
+//! Each operator outside of the search path is therefore replaced by a stand-in with the name `OPERATOR(schema.name)`.
+
+use std::borrow::Cow;
+
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, node};
+use rupg_catalog::{Catalog, NewTrigger, Operator, Trigger};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+
+use crate::{
+    Names,
+    catalog::types,
+    extensions::base_type,
+    oids,
+    oids::{MAX_OBJECTS, OWNER, PUBLIC},
+    parse::walk::visit_mut,
+};
+
+/// Collects the stand-ins of one definition.
+pub(crate) struct Display<'a> {
+    names: &'a Names,
+    /// The search path.
+    schemas: &'a [String],
+    /// Names of the stand-ins, in the order of their oids.
+    operators: Vec<String>,
+}
+
+/// Stand-ins have the oids of an object that no database reaches.
+fn stand_in(place: usize) -> u32 {
+    oids::of_object(MAX_OBJECTS - 3).start + place as u32
+}
+
+impl<'a> Display<'a> {
+    pub(crate) fn new(names: &'a Names, schemas: &'a [String]) -> Self {
+        types::use_names(names);
+        Display { names, schemas, operators: Vec::new() }
+    }
+
+    /// False when the catalog has nothing that the crates would show wrongly.
+    pub(crate) fn is_needed(&self) -> bool {
+        let catalog = self.names.catalog();
+        catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
+    }
+
+    /// Prepares the query of a view.
+    pub(crate) fn query(&mut self, query: &mut Query) {
+        base_type::retype(query, self.names.catalog(), None);
+        visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr)));
+    }
+
+    /// Prepares an expression, or a list of expressions, in the form in which the catalog stores it.
+    pub(crate) fn stored(&mut self, stored: &str) -> Result<String> {
+        if !self.is_needed() {
+            return Ok(stored.to_owned());
+        }
+        let mut prepared = |mut expr| {
+            base_type::retype_expression(&mut expr);
+            self.qualify(&mut expr);
+            expr
+        };
+        match node::read(stored) {
+            Ok(expr) => node::write(&prepared(expr)),
+            Err(_) => node::write_list(&node::read_list(stored)?.into_iter().map(prepared).collect::<Vec<_>>()),
+        }
+    }
+
+    /// The names by which to show what was prepared. All their stored expressions are prepared too.
+    pub(crate) fn finish(mut self) -> Result<Cow<'a, Names>> {
+        if !self.is_needed() {
+            return Ok(Cow::Borrowed(self.names));
+        }
+        let (mut names, mut catalog) = (self.names.clone(), Catalog::clone(self.names.catalog()));
+        catalog.change_stored_exprs(&mut |stored, _| Ok(self.stored(stored).ok()))?;
+        for trigger in self.names.catalog().triggers().filter(|trigger| trigger.constraint == 0) {
+            let Some(condition) = &trigger.qual else { continue };
+            catalog.create_trigger(with_condition(trigger.clone(), self.stored(condition)?), true, &[])?;
+        }
+        for table in self.names.catalog().relations() {
+            let Some(mut key) = table.partition_key.clone() else { continue };
+            key.exprs = key.exprs.map(|stored| self.stored(&stored)).transpose()?;
+            catalog.set_partition_key(table.oid, key)?;
+        }
+        for (place, name) in self.operators.iter().enumerate() {
+            catalog.set_next_oid(stand_in(place));
+            catalog.create_operator(Operator::shell(name, PUBLIC, OWNER, 0, 0));
+        }
+        names.set_catalog(catalog);
+        Ok(Cow::Owned(names))
+    }
+
+    fn qualify(&mut self, expr: &mut Expr) {
+        expr.each_mut(0, &mut |expr, depth| {
+            match &mut expr.kind {
+                _ if depth > 0 => return true,
+                ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
+                    let made = self.names.catalog().operator(*operator).map(|made| (made.namespace, &*made.name));
+                    let own = made.or_else(|| of_base_type(*oid, args));
+                    *operator = own.and_then(|own| self.qualified(own, "")).unwrap_or(*operator);
+                }
+                ExprKind::ScalarArrayOp { func, any, args } => {
+                    let behind = if *any { " ANY" } else { " ALL" };
+                    if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
+                        // COALESCE gives the list its parentheses, and `tidied` takes the word away.
+                        let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
+                        args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
+                        expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });
+                    }
+                }
+                _ => {}
+            }
+            false
+        });
+    }
+
+    /// The oid of the stand-in for an operator; `None` when the search path has the operator's schema.
+    fn qualified(&mut self, (namespace, name): (u32, &str), behind: &str) -> Option<u32> {
+        let schema = if namespace == PUBLIC { "public" } else { &self.names.catalog().schema(namespace)?.name };
+        if self.schemas.iter().any(|searched| searched == schema) {
+            return None;
+        }
+        let name = format!("OPERATOR({}.{name}){behind}", rupg_func::quote_identifier(schema));
+        if !self.operators.contains(&name) {
+            self.operators.push(name.clone());
+        }
+        self.operators.iter().position(|known| *known == name).map(stand_in)
+    }
+}
+
+/// The replacement of a trigger that is no constraint trigger.
+fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
+    let Trigger { name, relation, function, kind, args, columns, old_table, new_table, parent, enabled, .. } = trigger;
+    NewTrigger {
+        name,
+        relation,
+        function,
+        kind,
+        args,
+        columns,
+        old_table,
+        new_table,
+        qual: Some(condition),
+        constraint: false,
+        constraint_relation: 0,
+        deferrable: false,
+        deferred: false,
+        parent,
+        enabled,
+    }
+}
+
+/// The schema and name of an operator that comes with the base type of its left operand.
+fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
+    let (base, _) = base_type::below(args.first()?.ty)?;
+    Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))
+}
+
+/// The final text of a prepared definition.
+pub(crate) fn tidied(text: &str) -> String {
+    text.replace(") ANY COALESCE(", ") ANY (").replace(") ALL COALESCE(", ") ALL (")
+}

@@ -1,0 +1,186 @@
+//! ALTER DOMAIN. A domain is kept as the statement that makes it, so each change writes a new CREATE DOMAIN.
+
+use rupg_catalog::ConKind;
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    Lexer,
+    nodes::{AlterDomainType, ConstrType, Node, ObjectType},
+    token,
+};
+use rupg_types::{Value, oid};
+
+use crate::{
+    Facts, Names, Shown, TableName, oids,
+    parse::parsed::{Parsed, name_of, not_yet, parse, quoted},
+    runtime::Runtime,
+};
+
+/// What ALTER DOMAIN does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DomainChange {
+    /// SET DEFAULT with its expression, or DROP DEFAULT.
+    Default(Option<String>),
+    /// SET or DROP NOT NULL.
+    NotNull(bool),
+    /// ADD CONSTRAINT: its name, and its condition in parentheses.
+    Add(Option<String>, String),
+    /// DROP CONSTRAINT; `true` with IF EXISTS.
+    Drop(String, bool),
+    /// RENAME CONSTRAINT. VALIDATE CONSTRAINT is one to the same name, because every constraint is valid.
+    Rename(String, String),
+}
+
+/// ALTER DOMAIN.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlterDomain {
+    /// The domain.
+    pub name: TableName,
+    /// What happens.
+    pub change: DomainChange,
+}
+
+/// The text behind the first token of a kind, up to the statement's last token.
+fn behind(text: &str, kind: u16) -> Result<String> {
+    let (mut lexer, mut range) = (Lexer::new(text), None::<(usize, usize)>);
+    loop {
+        let token = lexer.next_token()?;
+        match &mut range {
+            _ if token.kind == 0 => return Ok(range.map_or("", |(start, end)| &text[start..end]).trim().to_owned()),
+            Some((_, end)) => *end = token.end,
+            None => range = (token.kind == kind).then_some((token.end, token.end)),
+        }
+    }
+}
+
+impl AlterDomain {
+    /// `None` for another statement. 0A000 for NOT VALID.
+    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+        let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
+        let (name, change) = match &statement.node {
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DOMCONSTRAINT => {
+                let Some(Node::List(name)) = &rename.object else { return Ok(None) };
+                (&name[..], DomainChange::Rename(owned(rename.subname.as_deref()), owned(rename.newname.as_deref())))
+            }
+            Node::AlterDomainStmt(alter) => {
+                let constraint = owned(alter.name.as_deref());
+                let change = match (alter.subtype, &alter.def) {
+                    (AlterDomainType::AD_AlterDefault, said) => DomainChange::Default(
+                        said.as_ref().map(|_| behind(statement.text(), token::DEFAULT)).transpose()?,
+                    ),
+                    (AlterDomainType::AD_SetNotNull, _) => DomainChange::NotNull(true),
+                    (AlterDomainType::AD_DropNotNull, _) => DomainChange::NotNull(false),
+                    (AlterDomainType::AD_DropConstraint, _) => DomainChange::Drop(constraint, alter.missing_ok),
+                    (AlterDomainType::AD_ValidateConstraint, _) => DomainChange::Rename(constraint.clone(), constraint),
+                    (_, Some(Node::Constraint(new)))
+                        if new.contype == ConstrType::CONSTR_CHECK && !new.skip_validation =>
+                    {
+                        DomainChange::Add(
+                            new.conname.as_deref().map(str::to_owned),
+                            behind(statement.text(), token::CHECK)?,
+                        )
+                    }
+                    _ => return Err(not_yet("ALTER DOMAIN … ADD with NOT VALID or NOT NULL")),
+                };
+                (&alter.typeName[..], change)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(AlterDomain { name: name_of(name), change }))
+    }
+}
+
+impl Names {
+    /// A CREATE DOMAIN without a default over a domain with a default, with that default. The analyser does not copy it.
+    pub(crate) fn with_base_default(&self, statement: &Node, facts: &Facts) -> Option<Node> {
+        let Node::CreateDomainStmt(create) = statement else { return None };
+        let is_default =
+            |clause: &Node| matches!(clause, Node::Constraint(clause) if clause.contype == ConstrType::CONSTR_DEFAULT);
+        let base = create
+            .typeName
+            .as_ref()
+            .filter(|base| base.arrayBounds.is_empty() && !create.constraints.iter().flatten().any(is_default))?;
+        let ((schema, name), runtime) = (name_of(&base.names), Runtime::naming(facts, self));
+        let within =
+            |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&runtime, schema)?, &name);
+        let base = schema.as_ref().map_or_else(|| facts.schemas.iter().find_map(within), within)?;
+        let stored = base.domain.as_ref()?.default.as_ref()?;
+        let default = self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|shown| shown.plain);
+        crate::catalog::types::use_names(self);
+        let default = default?;
+        let Node::CreateDomainStmt(other) =
+            parse(&format!("CREATE DOMAIN d AS t DEFAULT ({default})")).ok()?.pop()?.node
+        else {
+            return None;
+        };
+        let mut create = create.clone();
+        create.constraints.extend(other.constraints);
+        Some(Node::CreateDomainStmt(create))
+    }
+
+    /// The oid and the modifier of the base type of domain `id`; `None` for another object.
+    pub fn domain_base(&self, id: u32) -> Option<(u32, i32)> {
+        let mut own = self.catalog().types().filter(|row| oids::object_of(row.oid) == Some(id));
+        own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
+    }
+
+    /// What follows the name in the CREATE DOMAIN of object `id` after a change. 42809 for another type; 42704 and 42710 for constraints.
+    pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
+        const FORMAT_TYPE: u32 = 1081;
+        // Without a search path every name has its schema.
+        let (catalog, facts) = (self.catalog(), Facts { schemas: Vec::new(), ..Facts::default() });
+        let mut types = catalog.types().filter(|row| oids::object_of(row.oid) == Some(id));
+        let Some((row, domain)) = types.find_map(|row| Some((row, row.domain.as_ref()?))) else {
+            let name = self.object(id).map(|object| object.name).unwrap_or_default();
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not a domain")));
+        };
+        let mut checks = Vec::new();
+        for check in catalog.constraints_of_domain(row.oid).filter(|known| known.kind == ConKind::Check) {
+            checks.push((
+                check.name.clone(),
+                self.shown(Shown::Constraint, check.oid, (&[], false))?.unwrap_or_default(),
+            ));
+        }
+        let default = domain.default.as_ref().map(|stored| self.shown_expression(stored, 0, &[])).transpose()?;
+        let (mut default, mut not_null) = (default.map(|shown| shown.plain), domain.not_null);
+        let known: Vec<String> = checks.iter().map(|(name, _)| name.clone()).collect();
+        let place = |name: &String| {
+            known.iter().position(|known| known == name).ok_or_else(|| {
+                Error::new(
+                    SqlState::UNDEFINED_OBJECT,
+                    format!("constraint \"{name}\" of domain \"{}\" does not exist", row.name),
+                )
+            })
+        };
+        match change {
+            DomainChange::Default(new) => default.clone_from(new),
+            DomainChange::NotNull(new) => not_null = *new,
+            DomainChange::Drop(name, _) => drop(checks.remove(place(name)?)),
+            DomainChange::Rename(old, new) => checks[place(old)?].0.clone_from(new),
+            DomainChange::Add(name, condition) => {
+                let numbered = (0..).map(|number| {
+                    if number == 0 { format!("{}_check", row.name) } else { format!("{}_check{number}", row.name) }
+                });
+                let name = name.clone().or_else(|| numbered.take(known.len() + 1).find(|name| !known.contains(name)));
+                checks.push((name.unwrap_or_default(), format!("CHECK {condition}")));
+            }
+        }
+        let runtime = Runtime::naming(&facts, self);
+        let call = rupg_func::Call {
+            session: &runtime,
+            args: &[oid::OID, oid::INT4],
+            ret: oid::TEXT,
+            variadic: false,
+            want: None,
+        };
+        let base = rupg_func::kernel(FORMAT_TYPE)
+            .map(|kernel| kernel(&call, &[Value::Oid(domain.base), Value::Int4(domain.typmod)]));
+        let Some(Value::Text(base)) = base.transpose()? else {
+            return Err(Error::internal("a domain's base type has no name"));
+        };
+        let mut clauses = vec![format!("AS {base}")];
+        clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
+        clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
+        clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} {check}", quoted(name))));
+        Ok(clauses.join(" "))
+    }
+}

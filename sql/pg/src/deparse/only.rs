@@ -1,0 +1,55 @@
+//! rupg's deparser leaves out ONLY. Such a table is deparsed as a WITH query with a reserved name, which is then replaced.
+
+use rupg_analyze::{CteRef, Query};
+use rupg_common::Result;
+use rupg_types::{Value, oid};
+
+use crate::{
+    parse::{parsed::quoted, walk::visit_mut},
+    runtime::Runtime,
+};
+
+/// The tables with ONLY, in the order of their stand-ins: the name to write, and the alias that would be redundant.
+pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
+
+/// No statement can hold a NUL.
+fn stand_in(number: usize) -> String {
+    format!("\0{number}")
+}
+
+/// Prepares a query for the deparser. The queries of the views that it reads are dropped.
+pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
+    let mut marked = Vec::new();
+    let mut copy = query.clone();
+    visit_mut(&mut copy, &mut |query| {
+        for relation in query.relations.iter_mut().filter(|relation| relation.oid != 0) {
+            relation.subquery = None;
+            if relation.only {
+                let name = stand_in(marked.len());
+                relation.cte = Some(CteRef { name, work: None, write: None, origins: Vec::new(), transition: false });
+                marked.push((relation.oid, relation.alias.is_none()));
+            }
+        }
+    });
+    if !marked.is_empty() {
+        *query = copy;
+    }
+    let names = |(table, is_bare): (u32, bool)| {
+        let own = runtime.names().and_then(|names| names.catalog().relation(table)).filter(|_| is_bare);
+        Ok((runtime.output(oid::REGCLASS, &Value::Oid(table))?, own.map(|own| format!(" {}", quoted(&own.name)))))
+    };
+    marked.into_iter().map(names).collect::<Result<_>>().map(OnlyTables)
+}
+
+impl OnlyTables {
+    /// The final text of the deparsed query.
+    pub(crate) fn write(&self, mut text: String) -> String {
+        for (number, (name, alias)) in self.0.iter().enumerate() {
+            let Some((before, behind)) = text.split_once(&quoted(&stand_in(number))) else { continue };
+            let bare = alias.as_ref().and_then(|alias| behind.strip_prefix(alias.as_str()));
+            text =
+                format!("{before}ONLY {name}{}", bare.filter(|rest| !rest.starts_with(['_', '('])).unwrap_or(behind));
+        }
+        text
+    }
+}

@@ -1,0 +1,165 @@
+//! The expressions of a plan as EXPLAIN shows them. rupg's deparser knows neither registers nor our own functions.
+
+use rupg_analyze::{Aggref, BoolOp, BoolTest, Case, Expr, ExprKind, Func, FuncForm, Subscript, node};
+use rupg_pgcatalog::builtin;
+
+use crate::{
+    Runtime,
+    functions::{
+        operators::{Operator, row_comparison},
+        own,
+    },
+    parse::parsed::quoted,
+};
+
+/// Writes expressions as text.
+pub struct ExprPrinter<'a> {
+    /// Shows constants and types.
+    pub runtime: &'a Runtime<'a>,
+    /// The text of a register or of a subplan.
+    pub reference: &'a dyn Fn(&Expr) -> String,
+}
+
+/// The name of the function with an oid of a tree.
+pub fn function_name(oid: u32) -> &'static str {
+    builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid)).map_or("?", |row| row.name)
+}
+
+impl ExprPrinter<'_> {
+    /// The text of an expression.
+    pub fn text(&self, expr: &Expr) -> String {
+        let call = |name: &str| format!("{name}({})", self.list(expr.children(), ", "));
+        let infix = |word: &str| format!("({})", self.list(expr.children(), &format!(" {word} ")));
+        match &expr.kind {
+            ExprKind::Var(_) | ExprKind::SubColumn(_) => (self.reference)(expr),
+            ExprKind::Param(number) => format!("${number}"),
+            ExprKind::Const(_) | ExprKind::SqlValue(_) => self.constant(expr),
+            ExprKind::Func(function) => self.function(function, expr),
+            ExprKind::Relabel(arg, _)
+            | ExprKind::CoerceViaIo(arg, _)
+            | ExprKind::CoerceToDomain(arg, _)
+            | ExprKind::ArrayCoerce { arg, .. } => self.cast(arg, expr),
+            ExprKind::Bool(BoolOp::And, _) => infix("AND"),
+            ExprKind::Bool(BoolOp::Or, _) => infix("OR"),
+            ExprKind::Bool(BoolOp::Not, parts) => format!("(NOT {})", self.list(parts, "")),
+            ExprKind::NullTest(arg, true) => format!("({} IS NULL)", self.text(arg)),
+            ExprKind::NullTest(arg, false) => format!("({} IS NOT NULL)", self.text(arg)),
+            ExprKind::BooleanTest(arg, test) => format!("({} IS {})", self.text(arg), test_words(*test)),
+            ExprKind::Distinct { not, .. } => infix(if *not { "IS NOT DISTINCT FROM" } else { "IS DISTINCT FROM" }),
+            ExprKind::ScalarArrayOp { func, any, args } => {
+                let name = Operator::of_function(*func).map_or_else(|| function_name(*func), Operator::name);
+                format!("({}))", self.list(args, &format!(" {name} {} (", if *any { "ANY" } else { "ALL" })))
+            }
+            ExprKind::Case(case) => self.case(case),
+            ExprKind::CaseTest | ExprKind::DomainValue => "VALUE".to_owned(),
+            ExprKind::Coalesce(_) => call("COALESCE"),
+            ExprKind::MinMax { greatest, .. } => call(if *greatest { "GREATEST" } else { "LEAST" }),
+            ExprKind::NullIf { .. } => call("NULLIF"),
+            ExprKind::Row(..) | ExprKind::JoinRow(_) | ExprKind::FieldStore(_) => call("ROW"),
+            ExprKind::RowCompare(_) => self.rows(expr),
+            ExprKind::Array { elements, .. } => format!("ARRAY[{}]", self.list(elements, ", ")),
+            ExprKind::Subscript(subscript) => self.subscript(subscript),
+            ExprKind::FieldSelect(row, field) => format!("({}).{}", self.text(row), self.field_name(row.ty, *field)),
+            ExprKind::NamedArg(named) => format!("{} => {}", quoted(&named.name), self.text(&named.arg)),
+            ExprKind::Agg(aggregate) => self.aggregate(aggregate),
+            ExprKind::Window(window) => {
+                let arguments = if window.star { "*".to_owned() } else { self.list(&window.args, ", ") };
+                format!("{}({arguments}){} OVER (?)", function_name(window.oid), self.filter(window.filter.as_deref()))
+            }
+            ExprKind::Xml(xml) => call(&format!("XML{:?}", xml.op).to_uppercase()),
+            ExprKind::CurrentOf(cursor) => format!("CURRENT OF {}", self.list(cursor.args.first(), "")),
+            _ => call(""),
+        }
+    }
+
+    fn list<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>, separator: &str) -> String {
+        Vec::from_iter(exprs.into_iter().map(|expr| self.text(expr))).join(separator)
+    }
+
+    /// An anonymous record has no stored form.
+    fn constant(&self, expr: &Expr) -> String {
+        let text = node::write(expr).and_then(|stored| rupg_func::deparse_expression(&stored, self.runtime));
+        text.unwrap_or_else(|_| format!("?::{}", rupg_func::type_message_name(expr.ty, self.runtime)))
+    }
+
+    fn cast(&self, argument: &Expr, cast: &Expr) -> String {
+        let null = self.constant(&Expr::constant(rupg_types::Value::Null, cast.ty, cast.typmod, None));
+        format!("({}){}", self.text(argument), null.trim_start_matches("NULL"))
+    }
+
+    fn function(&self, call: &Func, expr: &Expr) -> String {
+        let name = |operator| builtin::operator_by_oid(operator).map_or("?", |row| row.name);
+        match (call.form, &call.args[..]) {
+            (FuncForm::Operator(operator), [only]) => format!("({} {})", name(operator), self.text(only)),
+            (FuncForm::Operator(operator), [left, right, ..]) => {
+                format!("({} {} {})", self.text(left), name(operator), self.text(right))
+            }
+            (FuncForm::ExplicitCast | FuncForm::ImplicitCast, [first, ..]) => self.cast(first, expr),
+            (_, [text]) if function_name(call.oid) == "int4in" => self.cast(text, expr),
+            _ => format!("{}({})", quoted(function_name(call.oid)), self.list(&call.args, ", ")),
+        }
+    }
+
+    fn case(&self, case: &Case) -> String {
+        let mut text = case.arg.as_ref().map_or_else(|| "CASE".to_owned(), |arg| format!("CASE {}", self.text(arg)));
+        for (condition, result) in &case.whens {
+            let compared = condition.children().pop().filter(|_| case.arg.is_some());
+            text += &format!(" WHEN {} THEN {}", self.text(compared.unwrap_or(condition)), self.text(result));
+        }
+        format!("{text} ELSE {} END", self.text(&case.default))
+    }
+
+    fn rows(&self, expr: &Expr) -> String {
+        let fields = row_comparison(expr).map_or(&[][..], |(_, fields)| fields);
+        let side = |at: usize| self.list(fields.iter().filter_map(|field| field.children().get(at).copied()), ", ");
+        let name = fields.first().and_then(Operator::of_call).map_or("?", |(operator, ..)| operator.name());
+        format!("(ROW({}) {name} ROW({}))", side(0), side(1))
+    }
+
+    fn subscript(&self, subscript: &Subscript) -> String {
+        let mut text = self.text(&subscript.container);
+        for (at, upper) in subscript.upper.iter().enumerate() {
+            let lower = subscript.lower.as_ref().and_then(|all| all.get(at)).map(|lower| self.list(lower, "") + ":");
+            text += &format!("[{}{}]", lower.unwrap_or_default(), self.list(upper, ""));
+        }
+        subscript.assign.iter().fold(text, |text, value| format!("{text} := {}", self.text(value)))
+    }
+
+    fn field_name(&self, row_type: u32, field: usize) -> String {
+        let row = builtin::type_by_oid(rupg_func::base_type(row_type));
+        let relation = row.and_then(|row| rupg_func::Session::catalog(self.runtime)?.relation(row.relid));
+        let column = relation.and_then(|relation| relation.columns.get(field));
+        column.map_or_else(|| format!("f{}", field + 1), |column| quoted(&column.name))
+    }
+
+    fn aggregate(&self, call: &Aggref) -> String {
+        let keys = call.order.iter().filter_map(|key| {
+            let is_descending = builtin::operator_by_oid(key.operator).is_some_and(|row| row.name == ">");
+            Some(self.text(call.args.get(key.target)?) + if is_descending { " DESC" } else { "" })
+        });
+        let (order, arguments) = (Vec::from_iter(keys).join(", "), self.list(call.args.iter().take(call.nargs), ", "));
+        let distinct = if call.distinct.is_empty() { "" } else { "DISTINCT " };
+        let inside = match call.kind {
+            b'n' if call.star => "*".to_owned(),
+            b'n' if order.is_empty() => format!("{distinct}{arguments}"),
+            b'n' => format!("{distinct}{arguments} ORDER BY {order}"),
+            _ => format!("{}) WITHIN GROUP (ORDER BY {order}", self.list(&call.direct, ", ")),
+        };
+        format!("{}({inside}){}", function_name(call.oid), self.filter(call.filter.as_deref()))
+    }
+
+    fn filter(&self, condition: Option<&Expr>) -> String {
+        condition.map_or_else(String::new, |condition| format!(" FILTER (WHERE {})", self.text(condition)))
+    }
+}
+
+fn test_words(test: BoolTest) -> &'static str {
+    match test {
+        BoolTest::IsTrue => "TRUE",
+        BoolTest::IsNotTrue => "NOT TRUE",
+        BoolTest::IsFalse => "FALSE",
+        BoolTest::IsNotFalse => "NOT FALSE",
+        BoolTest::IsUnknown => "UNKNOWN",
+        BoolTest::IsNotUnknown => "NOT UNKNOWN",
+    }
+}

@@ -1,0 +1,101 @@
+//! `x op ANY (array)` and `x op ALL (array)`, which IN and NOT IN lists become too (manual, 9.24).
+
+use std::{
+    cmp::Ordering,
+    sync::{
+        Arc, OnceLock,
+        atomic::{self, AtomicU32},
+    },
+};
+
+use rupg_analyze::Expr;
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{
+    compiler::Compiler,
+    conditional::combine,
+    fast_path::{FastPath, compare},
+    function::Function,
+    node::{Node, inspect_pair, malformed},
+};
+use crate::Runtime;
+
+/// An array is sorted once it has more elements, and has been searched more often, than this.
+const LINEAR_SEARCH_LIMIT: u32 = 8;
+
+struct ArrayTest {
+    operator: Function,
+    is_any: bool,
+    /// It is `= ANY` or `<> ALL`, with the equality of [`compare`].
+    is_membership: bool,
+}
+
+/// An array that many rows are tested against.
+struct SharedArray {
+    array: Value,
+    searches: AtomicU32,
+    /// The elements that are not NULL.
+    sorted: OnceLock<Vec<Value>>,
+}
+
+impl SharedArray {
+    fn new(array: Value) -> Arc<Self> {
+        Arc::new(SharedArray { array, searches: AtomicU32::new(0), sorted: OnceLock::new() })
+    }
+}
+
+impl ArrayTest {
+    fn scan(&self, operand: &Value, array: &Value, runtime: &Runtime<'_>) -> Result<Option<bool>> {
+        let Value::Array(array) = array else { return Ok(None) };
+        let elements = array.values.iter().map(|element| element.as_ref().unwrap_or(&Value::Null));
+        combine(self.is_any, elements.map(|element| self.operator.test(operand, element, runtime)))
+    }
+
+    fn search(&self, operand: &Value, shared: &SharedArray, runtime: &Runtime<'_>) -> Result<Option<bool>> {
+        let order = |left: &Value, right: &Value| compare(left, right).unwrap_or(Ordering::Equal);
+        if let Value::Array(array) = &shared.array
+            && self.is_membership
+            && array.values.len() > LINEAR_SEARCH_LIMIT as usize
+            && array.values.iter().flatten().next().is_some_and(|first| compare(operand, first).is_some())
+            && (shared.sorted.get().is_some()
+                || shared.searches.fetch_add(1, atomic::Ordering::Relaxed) >= LINEAR_SEARCH_LIMIT)
+        {
+            let sorted = shared.sorted.get_or_init(|| {
+                let mut elements = Vec::from_iter(array.values.iter().flatten().cloned());
+                elements.sort_unstable_by(order);
+                elements
+            });
+            let is_found = sorted.binary_search_by(|element| order(element, operand)).is_ok();
+            return Ok((is_found || sorted.len() == array.values.len()).then_some(is_found == self.is_any));
+        }
+        self.scan(operand, &shared.array, runtime)
+    }
+}
+
+impl Compiler<'_> {
+    pub fn array_test(self, operator: u32, is_any: bool, operands: &[Expr]) -> Result<Node> {
+        let [operand, array] = operands else { return Err(malformed("ANY or ALL without two operands")) };
+        let element = builtin::type_by_oid(rupg_func::base_type(array.ty)).map_or(0, |row| row.elem);
+        let operator = Function::new(operator, vec![operand.ty, element], oid::BOOL, self.runtime)?;
+        let is_membership =
+            matches!(operator.fast_path, Some(FastPath::Comparison(accepts)) if accepts == [!is_any, is_any, !is_any]);
+        let (test, operand) = (ArrayTest { operator, is_any, is_membership }, self.compile(operand)?);
+        let (array, key) = self.compile_with_key(array)?;
+        if let Node::Constant(array) = array {
+            let shared = SharedArray::new(array);
+            return Ok(Node::predicate(move |scope| {
+                operand.inspect(scope, |operand, scope| test.search(operand, &shared, scope.runtime()))
+            }));
+        }
+        let pair = [operand, array];
+        Ok(Node::predicate(move |scope| match key.filter(|_| scope.environment.memo().is_some()) {
+            Some(key) => {
+                let shared = scope.memoize(key, |scope| pair[1].value(scope).map(SharedArray::new))?;
+                pair[0].inspect(scope, |operand, scope| test.search(operand, &shared, scope.runtime()))
+            }
+            None => inspect_pair(&pair, scope, |operand, array, scope| test.scan(operand, array, scope.runtime())),
+        }))
+    }
+}

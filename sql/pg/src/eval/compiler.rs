@@ -1,0 +1,201 @@
+//! From an expression to its [`Node`]: the dispatch on its kind, calls, and subexpressions that are computed once.
+
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, JsonCtorKind, SqlValue};
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_pgcatalog::builtin;
+use rupg_types::{USECS_PER_DAY, Value, oid};
+
+use super::{
+    coercion::relabel,
+    environment::{MemoKey, SubplanId},
+    function,
+    function::Function,
+    node::{Node, inspect_pair, malformed, values},
+};
+use crate::{Runtime, functions::own, parse::parsed::not_yet, tree::Volatility};
+
+/// The position within an expression that is being compiled.
+#[derive(Clone, Copy)]
+pub(super) struct Compiler<'a> {
+    pub runtime: &'a Runtime<'a>,
+    /// No enclosing expression is the same for all rows.
+    memoizes: bool,
+}
+
+impl<'a> Compiler<'a> {
+    pub fn root(expr: &Expr, runtime: &'a Runtime<'a>) -> Result<Node> {
+        runtime.activate();
+        let memoizes = variability(expr, 0) == Volatility::Volatile;
+        Compiler { runtime, memoizes }.dispatch(expr)
+    }
+
+    pub fn compile(self, expr: &Expr) -> Result<Node> {
+        Ok(match self.compile_with_key(expr)? {
+            (Node::Computation(compute), Some(key)) if !is_cheap(expr) => {
+                Node::computation(move |scope| scope.memoize(key, |scope| compute(scope)))
+            }
+            (node, _) => node,
+        })
+    }
+
+    /// The node, and a key for the memo if its value is the same for all rows.
+    pub fn compile_with_key(self, expr: &Expr) -> Result<(Node, Option<MemoKey>)> {
+        match self.memoizes.then(|| variability(expr, 0)) {
+            None | Some(Volatility::Volatile) => Ok((self.dispatch(expr)?, None)),
+            Some(level) => {
+                let key = MemoKey::new(level == Volatility::Stable);
+                Ok((Compiler { memoizes: false, ..self }.dispatch(expr)?, Some(key)))
+            }
+        }
+    }
+
+    pub fn compile_all<'b>(self, exprs: impl IntoIterator<Item = &'b Expr>) -> Result<Vec<Node>> {
+        exprs.into_iter().map(|expr| self.compile(expr)).collect()
+    }
+
+    /// A function of two operands, with these operands.
+    pub fn operator(self, function: u32, operands: &[Expr], result: u32) -> Result<(Function, [Node; 2])> {
+        let [left, right] = operands else { return Err(malformed("an operator without two operands")) };
+        let function = Function::new(function, vec![left.ty, right.ty], result, self.runtime)?;
+        Ok((function, [self.compile(left)?, self.compile(right)?]))
+    }
+
+    fn dispatch(self, expr: &Expr) -> Result<Node> {
+        match &expr.kind {
+            ExprKind::Const(value) => Ok(Node::Constant(value.clone())),
+            ExprKind::Param(number) => Ok(Node::Parameter(number.wrapping_sub(1))),
+            ExprKind::Var(var) => Ok(Node::Register(var.relation)),
+            &ExprKind::SubColumn(id) => {
+                Ok(Node::computation(move |scope| scope.environment.subplan(SubplanId(id as u32))))
+            }
+            ExprKind::CaseTest => Ok(Node::Placeholder),
+            // The check of a domain runs over a row that has only the value.
+            ExprKind::DomainValue => Ok(Node::Register(0)),
+            ExprKind::Func(call) => self.call(call, expr.ty),
+            ExprKind::NamedArg(named) => self.compile(&named.arg),
+            &ExprKind::SqlValue(which) => Ok(Node::computation(move |scope| sql_value(which, scope.runtime()))),
+            ExprKind::Relabel(operand, _) => self.compile(operand).map(|node| relabel(node, operand.ty, expr.ty)),
+            ExprKind::CoerceViaIo(operand, _) => self.cast_via_text(operand, expr.ty),
+            ExprKind::ArrayCoerce { arg, element, .. } => self.cast_elements(arg, element),
+            ExprKind::CoerceToDomain(operand, _) => self.cast_to_domain(operand, expr.ty),
+            ExprKind::Subscript(subscript) => self.subscript(subscript),
+            ExprKind::Bool(operator, operands) => self.logical(*operator, operands),
+            ExprKind::NullTest(operand, is_null) => self.null_test(operand, *is_null),
+            ExprKind::BooleanTest(operand, test) => self.boolean_test(operand, *test),
+            ExprKind::Case(case) => self.case(case),
+            ExprKind::Coalesce(operands) => self.coalesce(operands),
+            ExprKind::MinMax { greatest, less, args } => self.extreme(*greatest, *less, args, expr.ty),
+            ExprKind::NullIf { equal, args } => self.null_if(*equal, args),
+            ExprKind::Distinct { equal, not, args } => self.distinct(*equal, *not, args),
+            ExprKind::RowCompare(comparison) => self.row_comparison(comparison),
+            ExprKind::ScalarArrayOp { func, any, args } => self.array_test(*func, *any, args),
+            ExprKind::Row(fields, _) => self.row(fields, None),
+            ExprKind::JoinRow(row) => self.row(&row.fields, Some(row.names.as_slice().into())),
+            ExprKind::Array { multidims, elements, .. } => self.array(elements, *multidims),
+            ExprKind::FieldSelect(row, field) => self.field(row, *field),
+            ExprKind::FieldStore(store) => self.field_store(store),
+            ExprKind::Xml(xml) => self.xml(xml),
+            // In PostgreSQL 15, `json(x)` is a cast in the form of a call. rupg reads it as SQL/JSON.
+            ExprKind::JsonValue(value) => self.compile(&value.formatted),
+            ExprKind::JsonCtor(json) if json.kind == JsonCtorKind::Parse && !json.unique && json.args.len() == 1 => {
+                self.compile(&json.args[0])
+            }
+            ExprKind::JsonCtor(_) | ExprKind::IsJson(_) | ExprKind::JsonExpr(_) | ExprKind::JsonTable(_) => {
+                Err(not_yet("SQL/JSON"))
+            }
+            ExprKind::CurrentOf(_) => Err(not_yet("WHERE CURRENT OF")),
+            ExprKind::SubLink(_) | ExprKind::PlaceHolder(_) => Err(malformed("a subquery that was not planned")),
+            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => Err(malformed("a misplaced aggregate")),
+        }
+    }
+
+    fn call(self, call: &Func, result: u32) -> Result<Node> {
+        if call.retset {
+            let message = "set-valued function called in context that cannot accept a set";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        // A cast's function may give a binary-compatible type: `int4(int2)` casts to `oid`.
+        let declared = function::catalog_row(call.oid, self.runtime)?.rettype;
+        let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
+        let returned = if is_cast && declared == oid::INT4 { declared } else { result };
+        let (function, arguments) = Function::of_call(call, returned, self.runtime)?;
+        Ok(relabel(call_node(function, self.compile_all(arguments.iter())?), returned, result))
+    }
+}
+
+fn call_node(function: Function, arguments: Vec<Node>) -> Node {
+    if function.may_change_settings() {
+        return Node::computation(move |scope| {
+            let result = function.call(&values(&arguments, scope)?, scope.runtime());
+            if let Some(memo) = scope.environment.memo() {
+                memo.forget_settings();
+            }
+            result
+        });
+    }
+    match <[Node; 2]>::try_from(arguments).map_err(<[Node; 1]>::try_from) {
+        Ok(pair) if function.result == oid::BOOL => Node::predicate(move |scope| {
+            inspect_pair(&pair, scope, |left, right, scope| function.test(left, right, scope.runtime()))
+        }),
+        Ok(pair) => Node::computation(move |scope| {
+            inspect_pair(&pair, scope, |left, right, scope| function.call_binary(left, right, scope.runtime()))
+        }),
+        Err(Ok([argument])) => Node::computation(move |scope| {
+            argument.inspect(scope, |value, scope| function.call_unary(value, scope.runtime()))
+        }),
+        Err(Err(all)) => Node::computation(move |scope| function.call(&values(&all, scope)?, scope.runtime())),
+    }
+}
+
+/// Integer arithmetic on parameters costs less than a look into the memo.
+fn is_cheap(expr: &Expr) -> bool {
+    matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
+}
+
+/// Within one execution: immutable if the value is fixed, stable if only settings can change it, and volatile for all else.
+/// Users' functions count as volatile, because their calls can be observed.
+fn variability(expr: &Expr, depth: usize) -> Volatility {
+    /// Each level of an expression asks again. This keeps the total linear.
+    const MAX_DEPTH: usize = 8;
+    let own_level = match &expr.kind {
+        ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,
+        _ if depth == MAX_DEPTH => return Volatility::Volatile,
+        ExprKind::ArrayCoerce { arg, element, .. } if is_cheap(element) || element.ty == oid::TEXT => {
+            return Volatility::Stable.max(variability(arg, depth + 1));
+        }
+        ExprKind::Relabel(..) | ExprKind::Array { .. } | ExprKind::Coalesce(_) => Volatility::Immutable,
+        ExprKind::SqlValue(SqlValue::CurrentDate) => Volatility::Stable,
+        ExprKind::SqlValue(SqlValue::CurrentTimestamp(_) | SqlValue::LocalTimestamp(_)) => Volatility::Stable,
+        ExprKind::Func(call) if own::original(call.oid) < FIRST_NORMAL_OID => {
+            match (builtin::proc_by_oid(own::original(call.oid)).map(|row| row.volatile), expr.ty) {
+                (Some(b'i'), ..FIRST_NORMAL_OID) => Volatility::Immutable,
+                (Some(b's'), oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::TSQUERY) => Volatility::Stable,
+                _ => return Volatility::Volatile,
+            }
+        }
+        _ => return Volatility::Volatile,
+    };
+    expr.children().into_iter().map(|child| variability(child, depth + 1)).fold(own_level, Volatility::max)
+}
+
+/// The functions that SQL writes without parentheses (manual, 9.9.5 and 9.26).
+fn sql_value(which: SqlValue, session: &dyn Session) -> Result<Value> {
+    let local = || rupg_func::local_time(session, session.transaction_start());
+    let timestamp = |micros, digits: Option<i32>| rupg_types::adjust_timestamp(micros, digits.unwrap_or(6));
+    let time = |micros: i64, digits: Option<i32>| {
+        rupg_types::adjust_time(micros.rem_euclid(USECS_PER_DAY), digits.unwrap_or(6))
+    };
+    Ok(match which {
+        SqlValue::CurrentTimestamp(digits) => Value::TimestampTz(timestamp(session.transaction_start(), digits)?),
+        SqlValue::LocalTimestamp(digits) => Value::Timestamp(timestamp(local()?.0, digits)?),
+        SqlValue::CurrentDate => Value::Date(local()?.0.div_euclid(USECS_PER_DAY) as i32),
+        SqlValue::LocalTime(digits) => Value::Time(time(local()?.0, digits)),
+        SqlValue::CurrentTime(digits) => local().map(|(micros, east)| Value::TimeTz(time(micros, digits), -east))?,
+        SqlValue::User | SqlValue::CurrentUser | SqlValue::CurrentRole => Value::text(session.user()),
+        SqlValue::SessionUser => Value::text(session.session_user()),
+        SqlValue::CurrentCatalog => Value::text(session.database()),
+        SqlValue::CurrentSchema => own::current_schema(session),
+    })
+}

@@ -1,0 +1,132 @@
+//! Constructors of rows, arrays and XML, and the fields of rows (manual, 4.2.4, 4.2.12 and 4.2.13).
+
+use std::sync::Arc;
+
+use rupg_analyze::{Expr, FieldStore, XmlExpr};
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value};
+
+use super::{
+    compiler::Compiler,
+    node::{Node, malformed, values},
+};
+
+/// A value as an array holds it.
+pub(super) fn as_element(value: Value) -> Option<Value> {
+    Some(value).filter(|value| !value.is_null())
+}
+
+/// An anonymous row, with `pg_type.oid` for each field.
+pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
+    Value::Record(Box::new(Record::new(types, values)))
+}
+
+/// The result of `ARRAY(SELECT …)` over values of one type. Arrays are stacked: 22004 for a NULL, 2202E for unequal shapes.
+pub fn array_of(values: Vec<Value>, type_oid: u32) -> Result<Value> {
+    if !builtin::type_by_oid(type_oid).is_some_and(|row| row.elem != 0 && row.array == 0) {
+        return Ok(list_of(values));
+    }
+    let mut stack = Box::new(Array::empty());
+    values.into_iter().try_for_each(|value| append_subarray(&mut stack, value))?;
+    Ok(Value::Array(stack))
+}
+
+fn list_of(values: Vec<Value>) -> Value {
+    Value::Array(Box::new(Array::one(values.into_iter().map(as_element).collect())))
+}
+
+/// Adds an array to a stack of arrays, which has one more dimension.
+pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<()> {
+    let Value::Array(array) = value else {
+        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+    };
+    let refuse = |what| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("cannot accumulate {what}")));
+    match stack.dims.split_first_mut() {
+        Some((outer, inner)) if *inner == *array.dims => outer.len += 1,
+        Some(_) => return refuse("arrays of different dimensionality"),
+        None if array.dims.is_empty() => return refuse("empty arrays"),
+        None if array.dims.len() >= MAXDIM => {
+            let message = format!("number of array dimensions ({}) exceeds the maximum allowed ({MAXDIM})", MAXDIM + 1);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        None => stack.dims = [ArrayDim { len: 1, lower: 1 }].into_iter().chain(array.dims).collect(),
+    }
+    stack.values.extend(array.values);
+    Ok(())
+}
+
+/// `ARRAY[…]` of arrays. NULL counts as an empty array.
+fn stack_of(arrays: Vec<Value>) -> Result<Value> {
+    fn shape(value: &Value) -> &[ArrayDim] {
+        if let Value::Array(array) = value { &array.dims } else { &[] }
+    }
+    if arrays.windows(2).any(|pair| shape(&pair[0]) != shape(&pair[1])) {
+        let message = "multidimensional arrays must have array expressions with matching dimensions";
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    }
+    let mut stack = Box::new(Array::empty());
+    arrays
+        .into_iter()
+        .filter(|array| !shape(array).is_empty())
+        .try_for_each(|array| append_subarray(&mut stack, array))?;
+    Ok(Value::Array(stack))
+}
+
+impl Compiler<'_> {
+    pub fn array(self, elements: &[Expr], is_nested: bool) -> Result<Node> {
+        let elements = self.compile_all(elements)?;
+        Ok(Node::computation(move |scope| {
+            let elements = values(&elements, scope)?;
+            if is_nested { stack_of(elements) } else { Ok(list_of(elements)) }
+        }))
+    }
+
+    pub fn row(self, fields: &[Expr], names: Option<Arc<[String]>>) -> Result<Node> {
+        let (types, fields) = (Vec::from_iter(fields.iter().map(|field| field.ty)), self.compile_all(fields)?);
+        Ok(Node::computation(move |scope| {
+            Ok(Value::Record(Box::new(Record {
+                values: values(&fields, scope)?,
+                types: types.clone(),
+                names: names.clone(),
+            })))
+        }))
+    }
+
+    pub fn field(self, row: &Expr, at: usize) -> Result<Node> {
+        let row = self.compile(row)?;
+        Ok(Node::computation(move |scope| {
+            row.inspect(scope, |row, _| match row {
+                Value::Record(row) if at < row.values.len() => Ok(row.values[at].clone()),
+                _ => Ok(Value::Null),
+            })
+        }))
+    }
+
+    /// `SET row.field = …`. A new value reads the old one as `CaseTest`.
+    pub fn field_store(self, store: &FieldStore) -> Result<Node> {
+        let (row, types) = (self.compile(&store.arg)?, store.types.clone());
+        let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));
+        let sources = self.compile_all(store.fields.iter().map(|(_, source)| source))?;
+        Ok(Node::computation(move |scope| {
+            let mut row = match row.value(scope)? {
+                Value::Record(row) => row,
+                _ => Box::new(Record::new(types.clone(), vec![Value::Null; types.len()])),
+            };
+            for (at, source) in positions.iter().zip(&sources) {
+                let field = row.values.get_mut(*at).ok_or_else(|| malformed("an assignment to a missing field"))?;
+                *field = scope.with_placeholder(std::mem::replace(field, Value::Null), |scope| source.value(scope))?;
+            }
+            Ok(Value::Record(row))
+        }))
+    }
+
+    pub fn xml(self, xml: &XmlExpr) -> Result<Node> {
+        let (arguments, xml) = (self.compile_all(xml.children())?, xml.clone());
+        Ok(Node::computation(move |scope| {
+            let arguments = values(&arguments, scope)?;
+            scope.runtime().activate();
+            rupg_func::xml_expr(&xml, &arguments, scope.runtime())
+        }))
+    }
+}

@@ -1,0 +1,53 @@
+//! Comparisons of rows and arrays with parts that rupg cannot compare (manual, 9.19 and 9.24.6).
+//!
+//! rupg compares `jsonb` elements as text. It refuses `jsonb` fields, and fields of a row type that are NULL.
+
+use rupg_analyze::types::element;
+use rupg_common::Result;
+use rupg_func::{base_type, is_row_type};
+use rupg_pgcatalog::builtin::ProcRow;
+use rupg_types::{Value, oid};
+
+use super::key_encoding::KeyEncoding;
+
+/// The function only compares its arguments, and these may have such parts.
+pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
+    let compares = match function.src.split_once('_') {
+        Some(("record" | "array", operation)) => {
+            matches!(operation, "eq" | "ne" | "lt" | "le" | "gt" | "ge" | "position" | "positions")
+        }
+        _ => matches!(function.src, "btrecordcmp" | "btarraycmp" | "arraycontains" | "arraycontained" | "arrayoverlap"),
+    };
+    compares && types.first().is_some_and(|of| has_such_parts(*of))
+}
+
+fn has_such_parts(type_oid: u32) -> bool {
+    let of = base_type(type_oid);
+    of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
+}
+
+/// Replaces these parts by values of the same order. Returns the type under which a field with the value compares.
+pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
+    let of = base_type(type_oid);
+    match value {
+        Value::Text(_) if of == oid::JSONB => {
+            let mut key = Vec::new();
+            KeyEncoding::Jsonb.write(value, &mut key)?;
+            *value = Value::Bytea(key);
+        }
+        Value::Array(array) if has_such_parts(of) => {
+            array.values.iter_mut().flatten().try_for_each(|item| substitute(element(of), item).map(drop))?;
+        }
+        Value::Record(row) => {
+            for (of, field) in row.types.iter_mut().zip(&mut row.values) {
+                *of = substitute(*of, field)?;
+            }
+        }
+        _ => {}
+    }
+    Ok(match of {
+        oid::JSONB => oid::BYTEA,
+        _ if is_row_type(of) => oid::RECORD,
+        _ => type_oid,
+    })
+}

@@ -1,0 +1,89 @@
+//! Exact arithmetic without allocation, for the values of `numeric` that fit into 128 bits. `None` means "does not fit".
+
+use rupg_types::{Numeric, NumericSign, Value};
+
+/// 10⁰ to 10³⁸.
+static POWERS_OF_TEN: [i128; 39] = {
+    let (mut powers, mut at) = ([1; 39], 1);
+    while at < powers.len() {
+        powers[at] = powers[at - 1] * 10;
+        at += 1;
+    }
+    powers
+};
+
+/// The number `units` ÷ 10^`scale`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Decimal {
+    pub units: i128,
+    /// The display scale, at most 38.
+    pub scale: u16,
+}
+
+impl Decimal {
+    /// An integer, or a finite `numeric`.
+    #[inline]
+    pub fn of(value: &Value) -> Option<Self> {
+        match value {
+            Value::Numeric(number) => Decimal::of_numeric(number),
+            _ => value.as_i64().map(|number| Decimal { units: number.into(), scale: 0 }),
+        }
+    }
+
+    fn of_numeric(number: &Numeric) -> Option<Self> {
+        let (digits, scale) = (number.digits(), number.dscale());
+        let sign = match number.sign() {
+            _ if digits.len() > 9 || usize::from(scale) >= POWERS_OF_TEN.len() => return None,
+            NumericSign::Positive => 1,
+            NumericSign::Negative => -1,
+            _ => return None,
+        };
+        let Some((last, leading)) = digits.split_last() else { return Some(Decimal { units: 0, scale }) };
+        let leading = leading.iter().fold(0, |sum, digit| sum * 10_000 + i128::from(*digit));
+        // A digit has four decimal places, so the last one may end in up to three zeros beyond the scale.
+        let units = match 4 * (i32::from(number.weight()) + 1 - digits.len() as i32) + i32::from(scale) {
+            -3 => leading * 10 + i128::from(last / 1_000),
+            -2 => leading * 100 + i128::from(last / 100),
+            -1 => leading * 1_000 + i128::from(last / 10),
+            zeros => shift(leading * 10_000 + i128::from(*last), zeros.try_into().ok()?)?,
+        };
+        Some(Decimal { units: sign * units, scale })
+    }
+
+    #[inline]
+    pub fn checked_add(self, other: Self) -> Option<Self> {
+        let scale = self.scale.max(other.scale);
+        let units = shift(self.units, scale - self.scale)?.checked_add(shift(other.units, scale - other.scale)?)?;
+        Some(Decimal { units, scale })
+    }
+
+    pub fn checked_sub(self, other: Self) -> Option<Self> {
+        self.checked_add(Decimal { units: other.units.checked_neg()?, ..other })
+    }
+
+    pub fn checked_mul(self, other: Self) -> Option<Self> {
+        let scale = Some(self.scale + other.scale).filter(|scale| usize::from(*scale) < POWERS_OF_TEN.len())?;
+        Some(Decimal { units: self.units.checked_mul(other.units)?, scale })
+    }
+
+    /// The nearest double. One division rounds correctly if both operands are exact (Clinger, PLDI 1990).
+    pub fn to_f64(self) -> Option<f64> {
+        let is_exact = self.units.unsigned_abs() < 1 << f64::MANTISSA_DIGITS && self.scale <= 18;
+        is_exact.then(|| self.units as i64 as f64 / POWERS_OF_TEN[usize::from(self.scale)] as i64 as f64)
+    }
+
+    pub fn to_numeric(self) -> Numeric {
+        Numeric::from_decimal(self.units, self.scale.into())
+    }
+}
+
+impl From<Decimal> for Value {
+    fn from(number: Decimal) -> Value {
+        Value::Numeric(number.to_numeric())
+    }
+}
+
+#[inline]
+fn shift(units: i128, places: u16) -> Option<i128> {
+    if places == 0 { Some(units) } else { units.checked_mul(*POWERS_OF_TEN.get(usize::from(places))?) }
+}

@@ -1,0 +1,124 @@
+//! What an expression reads: registers, parameters, subplans and the session.
+
+use std::{
+    any::Any,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use rupg_common::{Error, Result};
+use rupg_types::Value;
+
+use crate::Runtime;
+
+/// The number of a register.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ColumnId(pub u32);
+
+impl ColumnId {
+    /// Its position in [`Environment::registers`].
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// The number of a subquery in an expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SubplanId(pub u32);
+
+impl SubplanId {
+    /// Its position among the subplans of its plan.
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// The inputs of an expression.
+pub trait Environment {
+    /// The current row, by [`ColumnId`].
+    fn registers(&self) -> &[Value];
+    /// The values of `$1`, `$2`, ….
+    fn parameters(&self) -> &[Value];
+    /// The session.
+    fn runtime(&self) -> &Runtime<'_>;
+    /// The value of a subquery for the current row.
+    fn subplan(&mut self, id: SubplanId) -> Result<Value>;
+    /// Storage that lives no longer than the statement and its parameters. Without it, everything is computed for each row.
+    fn memo(&mut self) -> Option<&mut Memo> {
+        None
+    }
+}
+
+/// An environment without subplans.
+pub struct RowEnvironment<'a> {
+    registers: &'a [Value],
+    parameters: &'a [Value],
+    runtime: &'a Runtime<'a>,
+}
+
+impl<'a> RowEnvironment<'a> {
+    /// Register n is `registers[n]`.
+    pub fn new(registers: &'a [Value], parameters: &'a [Value], runtime: &'a Runtime<'a>) -> Self {
+        RowEnvironment { registers, parameters, runtime }
+    }
+}
+
+impl Environment for RowEnvironment<'_> {
+    fn registers(&self) -> &[Value] {
+        self.registers
+    }
+
+    fn parameters(&self) -> &[Value] {
+        self.parameters
+    }
+
+    fn runtime(&self) -> &Runtime<'_> {
+        self.runtime
+    }
+
+    fn subplan(&mut self, _: SubplanId) -> Result<Value> {
+        Err(Error::internal("a subquery was evaluated outside of a plan"))
+    }
+}
+
+/// The results of subexpressions that are the same for all rows.
+#[derive(Default)]
+pub struct Memo {
+    entries: Vec<(MemoKey, Box<dyn Any + Send + Sync>)>,
+}
+
+/// Names one compiled subexpression.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct MemoKey {
+    id: u64,
+    reads_settings: bool,
+}
+
+impl MemoKey {
+    pub fn new(reads_settings: bool) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        MemoKey { id: NEXT.fetch_add(1, Ordering::Relaxed), reads_settings }
+    }
+}
+
+impl Memo {
+    /// The search is linear.
+    const MAX_ENTRIES: usize = 64;
+
+    /// Drops the results that depend on settings such as the time zone, after code has run that may have changed them.
+    #[inline]
+    pub fn forget_settings(&mut self) {
+        self.entries.retain(|(key, _)| !key.reads_settings);
+    }
+
+    pub(super) fn get<T: Any>(&self, key: MemoKey) -> Option<&T> {
+        self.entries.iter().find(|(known, _)| *known == key)?.1.downcast_ref()
+    }
+
+    pub(super) fn insert<T: Any + Clone + Send + Sync>(&mut self, key: MemoKey, value: &T) {
+        if self.entries.len() < Self::MAX_ENTRIES {
+            self.entries.push((key, Box::new(value.clone())));
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The common cases of common functions, over borrowed values.
+//!
+//! A fast path answers `None` for NULL, for every error and for every case that it does not know. The function's kernel runs then.
+
+use std::cmp::Ordering;
+
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{
+    Numeric, Value,
+    oid::{self, FLOAT4, FLOAT8, INT2, INT4, INT8, NAME, NUMERIC, TEXT},
+};
+
+use super::{decimal::Decimal, jsonb};
+
+/// The last parameter of a function is the type of the result.
+#[derive(Clone, Copy)]
+pub(crate) enum FastPath {
+    /// The result when [`compare`] says less, equal and greater.
+    Comparison([bool; 3]),
+    Unary(fn(&Value, u32) -> Option<Value>),
+    Binary(fn(&Value, &Value, u32) -> Option<Value>),
+}
+
+/// The fast path of a built-in function.
+pub(super) fn of(function: &ProcRow) -> Option<FastPath> {
+    let operator = builtin::operators().iter().find(|row| row.code == function.oid);
+    operator.and_then(|row| of_operator(row.name, row.left, row.right)).or_else(|| of_function(function))
+}
+
+fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
+    if (is_comparable(left) && is_comparable(right)) || (left == oid::ANYENUM && matches!(name, "=" | "<>")) {
+        let accepts = ['<', '=', '>'].map(|sign| name.contains(sign));
+        if matches!(name, "=" | "<>" | "<" | "<=" | ">" | ">=") {
+            return Some(FastPath::Comparison(accepts));
+        }
+    }
+    let widen = |of| if matches!(of, INT2 | INT4) { INT8 } else { of };
+    Some(FastPath::Binary(match (widen(left), name, widen(right)) {
+        (INT8, "+", INT8) => |a, b, to| integer(a.as_i64()?.checked_add(b.as_i64()?)?, to),
+        (INT8, "-", INT8) => |a, b, to| integer(a.as_i64()?.checked_sub(b.as_i64()?)?, to),
+        (INT8, "*", INT8) => |a, b, to| integer(a.as_i64()?.checked_mul(b.as_i64()?)?, to),
+        (INT8, "/", INT8) => |a, b, to| integer(a.as_i64()?.checked_div(b.as_i64()?)?, to),
+        (INT8, "%", INT8) => |a, b, to| integer(a.as_i64()?.checked_rem(b.as_i64()?)?, to),
+        (FLOAT8, "+", FLOAT8) => |a, b, _| normal(float(a)? + float(b)?),
+        (FLOAT8, "-", FLOAT8) => |a, b, _| normal(float(a)? - float(b)?),
+        (FLOAT8, "*", FLOAT8) => |a, b, _| normal(float(a)? * float(b)?),
+        (FLOAT8, "/", FLOAT8) => |a, b, _| normal(float(a)? / float(b)?),
+        (NUMERIC, "+", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_add(Decimal::of(b)?)?.into()),
+        (NUMERIC, "-", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_sub(Decimal::of(b)?)?.into()),
+        (NUMERIC, "*", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_mul(Decimal::of(b)?)?.into()),
+        (TEXT, "||", TEXT) => |a, b, _| concatenate(a.as_str()?, b.as_str()?),
+        (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a.as_str()?, b.as_str()?)?)),
+        (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a.as_str()?, b.as_str()?)?)),
+        (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::field(a.as_str()?, b.as_str()?),
+        (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::field_text(a.as_str()?, b.as_str()?),
+        _ => return None,
+    }))
+}
+
+fn of_function(function: &ProcRow) -> Option<FastPath> {
+    Some(FastPath::Unary(match (function.name, function.argtypes) {
+        ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer(a.as_i64()?, to),
+        ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
+        ("float8", [INT2 | INT4 | INT8 | NUMERIC]) => |a, _| Decimal::of(a)?.to_f64().map(Value::Float8),
+        // The replacement of `int4in` casts text to any type of numbers.
+        ("int4in", _) => |a, to| integer(a.as_str()?.parse().ok()?, to),
+        ("lower", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_lowercase())),
+        ("upper", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_uppercase())),
+        _ => return None,
+    }))
+}
+
+/// [`compare`] gives the default order of this type.
+pub(crate) fn is_comparable(type_oid: u32) -> bool {
+    use oid::{BOOL, BYTEA, CHAR, DATE, OID, TIME, TIMESTAMP, TIMESTAMPTZ, UUID};
+    matches!(type_oid, INT2 | INT4 | INT8 | FLOAT4 | FLOAT8 | NUMERIC | TEXT | NAME | BOOL | CHAR | OID | BYTEA | UUID)
+        || matches!(type_oid, DATE | TIME | TIMESTAMP | TIMESTAMPTZ)
+}
+
+/// The order of two values of types that are [`is_comparable`]. `None` for NULL, and for a date beside a timestamp.
+#[inline]
+pub(crate) fn compare(left: &Value, right: &Value) -> Option<Ordering> {
+    Some(match (left, right) {
+        (Value::Int2(_) | Value::Int4(_) | Value::Int8(_), _) => left.as_i64()?.cmp(&right.as_i64()?),
+        (Value::Text(a), Value::Text(b)) => a.cmp(b),
+        (Value::Numeric(a), Value::Numeric(b)) => compare_numerics(a, b),
+        (Value::TimestampTz(a), Value::TimestampTz(b))
+        | (Value::Timestamp(a), Value::Timestamp(b))
+        | (Value::Time(a), Value::Time(b)) => a.cmp(b),
+        (Value::Date(a), Value::Date(b)) => a.cmp(b),
+        (Value::Oid(a), Value::Oid(b)) => a.cmp(b),
+        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
+        (Value::Char(a), Value::Char(b)) => a.cmp(b),
+        (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
+        (Value::Bytea(a), Value::Bytea(b)) => a.cmp(b),
+        _ => {
+            let (a, b) = (float(left)?, float(right)?);
+            a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
+        }
+    })
+}
+
+fn compare_numerics(left: &Numeric, right: &Numeric) -> Ordering {
+    fn magnitude(number: &Numeric) -> (bool, i16, &[i16]) {
+        (!number.digits().is_empty(), number.weight(), number.digits())
+    }
+    match [left.sign(), right.sign()] == [rupg_types::NumericSign::Positive; 2] {
+        true => magnitude(left).cmp(&magnitude(right)),
+        false => left.compare(right),
+    }
+}
+
+#[inline]
+pub(crate) fn float(value: &Value) -> Option<f64> {
+    match value {
+        Value::Float8(number) => Some(*number),
+        Value::Float4(number) => Some(f64::from(*number)),
+        _ => None,
+    }
+}
+
+#[inline]
+fn integer(number: i64, type_oid: u32) -> Option<Value> {
+    match type_oid {
+        INT8 => Some(Value::Int8(number)),
+        INT4 => number.try_into().ok().map(Value::Int4),
+        INT2 => number.try_into().ok().map(Value::Int2),
+        _ => None,
+    }
+}
+
+/// Zero may be an underflow, and infinity an overflow.
+fn normal(number: f64) -> Option<Value> {
+    number.is_normal().then_some(Value::Float8(number))
+}
+
+fn ascii(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| text.is_ascii())
+}
+
+fn concatenate(left: &str, right: &str) -> Option<Value> {
+    (left.len() + right.len() < super::function::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
+}
+
+/// LIKE, for patterns whose only special character is `%`.
+fn like(text: &str, pattern: &str) -> Option<bool> {
+    if pattern.bytes().any(|byte| matches!(byte, b'_' | b'\\')) {
+        return None;
+    }
+    let mut parts = pattern.split('%');
+    let (Some(prefix), Some(suffix)) = (parts.next(), parts.next_back()) else { return Some(text == pattern) };
+    let middle = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
+    Some(middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some())
+}

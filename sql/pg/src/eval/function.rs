@@ -1,0 +1,250 @@
+//! A function that is looked up once for the types of a call, like PostgreSQL's `FmgrInfo`.
+
+use std::{
+    borrow::Cow,
+    sync::{LazyLock, OnceLock},
+};
+
+use rupg_analyze::{Expr, Func, Query};
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::{Error, Result};
+use rupg_func::{Call, Kernel, Session, SetKernel};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Record, Value};
+
+use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
+use crate::{Runtime, compat::fifteen, functions::own, parse::parsed::not_yet, tree};
+
+/// A result of this size is reported to the session, which may refuse the memory.
+pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
+
+/// What runs a function.
+enum Body {
+    Kernel(Kernel),
+    /// A kernel whose arguments go through [`container::substitute`].
+    Comparison(Kernel),
+    SetKernel(SetKernel),
+    /// The session runs the function with this oid: a user's, an extension's or one of [`own`].
+    Routine(u32),
+    /// A built-in function whose body is an expression of SQL.
+    Expression(Scalar),
+    /// A built-in function whose body is a query over rupg's own catalog, such as `ts_debug`.
+    Query(Box<Query>),
+    Missing,
+}
+
+/// A function with the types of its arguments and of its result.
+pub(crate) struct Function {
+    pub row: &'static ProcRow,
+    pub result: u32,
+    pub fast_path: Option<FastPath>,
+    types: Vec<u32>,
+    is_variadic: bool,
+    body: Body,
+    /// The types and names of its OUT parameters, if it has several.
+    result_row: Option<Record>,
+}
+
+/// The function's row of `pg_proc`.
+pub(crate) fn catalog_row(function: u32, runtime: &Runtime<'_>) -> Result<&'static ProcRow> {
+    runtime.activate();
+    builtin::proc_by_oid(own::original(function))
+        .or_else(|| builtin::proc_by_oid(function))
+        .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
+}
+
+/// The native code of a function.
+#[derive(Clone, Copy)]
+struct NativeCode {
+    kernel: Option<Kernel>,
+    fast_path: Option<FastPath>,
+    is_replaced: bool,
+}
+
+impl NativeCode {
+    /// The search compares thousands of names, so its results for built-in functions are kept.
+    fn of(row: &ProcRow) -> Self {
+        static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
+            LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
+        let find = |fast_path| NativeCode {
+            kernel: if row.oid == super::jsonb::TO_JSONB {
+                Some(super::jsonb::to_jsonb)
+            } else {
+                rupg_func::kernel(row.oid)
+            },
+            fast_path,
+            is_replaced: own::is_replaced(row.oid),
+        };
+        match builtin::proc_row(row.oid).and_then(|at| BUILT_IN.get(at)) {
+            Some(slot) => *slot.get_or_init(|| find(fast_path::of(row))),
+            None => find(None),
+        }
+    }
+}
+
+impl Function {
+    pub fn new(function: u32, types: Vec<u32>, result: u32, runtime: &Runtime<'_>) -> Result<Self> {
+        let row = catalog_row(function, runtime)?;
+        let code = NativeCode::of(row);
+        let body = if code.is_replaced {
+            Body::Routine(row.oid + crate::oids::OWN_FUNCTIONS)
+        } else if let Some(kernel) = code.kernel.filter(|_| !row.retset) {
+            if container::needs_substitutes(row, &types) { Body::Comparison(kernel) } else { Body::Kernel(kernel) }
+        } else if let Some(kernel) = rupg_func::set_kernel(function) {
+            Body::SetKernel(kernel)
+        } else if function >= FIRST_NORMAL_OID {
+            Body::Routine(function)
+        } else {
+            sql_body(function, &types, runtime)?
+        };
+        Ok(Function { row, result, fast_path: code.fast_path, types, is_variadic: false, body, result_row: None })
+    }
+
+    /// The function of a call, and its arguments in their declared order with the defaults.
+    pub fn of_call<'a>(call: &'a Func, result: u32, runtime: &Runtime<'_>) -> Result<(Self, Cow<'a, [Expr]>)> {
+        let row = catalog_row(call.oid, runtime)?;
+        let arguments = rupg_analyze::expand_arguments(call)?;
+        let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
+        function.is_variadic = call.variadic;
+        // Only a kernel learns that the call says VARIADIC.
+        if call.variadic
+            && !own::is_own(call.oid)
+            && let Some(kernel) = NativeCode::of(row).kernel
+        {
+            function.body = Body::Kernel(kernel);
+        }
+        if matches!(function.body, Body::SetKernel(_) | Body::Query(_)) {
+            function.result_row = rupg_analyze::out_columns(call)?.map(|columns| Record {
+                types: columns.iter().map(|column| column.ty).collect(),
+                names: Some(columns.into_iter().map(|column| column.name).collect()),
+                values: Vec::new(),
+            });
+        }
+        Ok((function, arguments))
+    }
+
+    pub fn may_change_settings(&self) -> bool {
+        matches!(self.body, Body::Routine(_)) && self.row.volatile == b'v'
+    }
+
+    #[inline]
+    pub fn call_unary(&self, argument: &Value, runtime: &Runtime<'_>) -> Result<Value> {
+        if let Some(FastPath::Unary(compute)) = self.fast_path
+            && let Some(value) = compute(argument, self.result)
+        {
+            return Ok(value);
+        }
+        self.call(std::slice::from_ref(argument), runtime)
+    }
+
+    #[inline]
+    pub fn call_binary(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Value> {
+        if let Some(FastPath::Binary(compute)) = self.fast_path
+            && let Some(value) = compute(left, right, self.result)
+        {
+            return Ok(value);
+        }
+        self.call(&[left.clone(), right.clone()], runtime)
+    }
+
+    /// Calls a boolean operator. `None` is NULL.
+    #[inline]
+    pub fn test(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Option<bool>> {
+        if let Some(FastPath::Comparison(accepts)) = self.fast_path
+            && let Some(order) = fast_path::compare(left, right)
+        {
+            return Ok(Some(accepts[(order as i8 + 1) as usize]));
+        }
+        Ok(self.call_binary(left, right, runtime)?.as_bool())
+    }
+
+    /// Calls a function that gives one value.
+    pub fn call(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
+        match &self.body {
+            _ if self.skips(arguments) => Ok(Value::Null),
+            Body::Kernel(kernel) => {
+                let value = kernel(&self.frame(runtime), arguments).map_err(|error| self.reword(error))?;
+                reserve_copies(&value, runtime).map(|()| value)
+            }
+            Body::Comparison(kernel) => {
+                let (call, mut arguments) = (self.frame(runtime), arguments.to_vec());
+                for (of, argument) in self.types.iter().zip(&mut arguments) {
+                    container::substitute(*of, argument)?;
+                }
+                kernel(&call, &arguments)
+            }
+            Body::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
+            _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
+        }
+    }
+
+    /// Calls a set-returning function. A row of several columns is a record.
+    pub fn call_set(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+        let rows = match &self.body {
+            _ if self.skips(arguments) => return Ok(Vec::new()),
+            Body::Kernel(_) | Body::Comparison(_) | Body::Expression(_) => {
+                return Ok(vec![self.call(arguments, runtime)?]);
+            }
+            Body::Routine(function) => {
+                runtime.activate();
+                let values = Session::call_function(runtime, *function, &self.types, self.result, arguments);
+                return values.map_err(fifteen::worded);
+            }
+            Body::SetKernel(kernel) => kernel(&self.frame(runtime), arguments),
+            Body::Query(query) => rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime),
+            Body::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
+        };
+        let value = |mut values: Vec<Value>| match &self.result_row {
+            Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
+            None => values.pop().unwrap_or(Value::Null),
+        };
+        Ok(rows.map_err(|error| self.reword(error))?.into_iter().map(value).collect())
+    }
+
+    /// The function is strict, and an argument is NULL.
+    pub fn skips(&self, arguments: &[Value]) -> bool {
+        // A missing function says so for NULL too, which is how the list of missing functions is made.
+        self.row.strict
+            && arguments.iter().any(|argument| matches!(argument, Value::Null))
+            && !matches!(self.body, Body::Missing)
+    }
+
+    fn frame<'a>(&'a self, session: &'a Runtime<'_>) -> Call<'a> {
+        session.activate();
+        Call { session, args: &self.types, ret: self.result, variadic: self.is_variadic, want: None }
+    }
+
+    #[cold]
+    fn reword(&self, error: Error) -> Error {
+        fifteen::raised(error, &[self.row.oid])
+    }
+}
+
+/// 53200 if there is no room to work with a large result. A value that doubles in a loop is stopped here.
+#[inline]
+fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
+    /// `x || x` copies both operands, and builds the result beside them.
+    const COPIES: usize = 4;
+    let bytes = match value {
+        Value::Text(_) | Value::Bytea(_) | Value::Array(_) => super::value_bytes(value),
+        _ => 0,
+    };
+    if bytes < LARGE_VALUE_BYTES { Ok(()) } else { runtime.host().reserve(bytes * COPIES) }
+}
+
+/// The body of a built-in function that has no kernel.
+fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body> {
+    Ok(match rupg_func::function_body(function, types, runtime)? {
+        Some(rupg_analyze::Body::Value(expr)) if tree::has_subquery(&expr) => {
+            Body::Query(Box::new(Query { targets: vec![tree::target(expr)], ..Query::default() }))
+        }
+        Some(rupg_analyze::Body::Value(expr)) => Body::Expression(Scalar::new(expr)),
+        Some(rupg_analyze::Body::Query(query)) => Body::Query(query),
+        Some(rupg_analyze::Body::Statements(_)) | None => Body::Missing,
+    })
+}
+
+/// A function as messages show it: `lower(text)`.
+pub(crate) fn signature(row: &ProcRow) -> String {
+    format!("{}({})", row.name, Vec::from_iter(row.argtypes.iter().map(|of| rupg_types::format_type(*of))).join(", "))
+}

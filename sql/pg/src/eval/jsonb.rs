@@ -1,0 +1,120 @@
+//! Operations on `jsonb` without parsing. A `jsonb` value is its normalised text: `{"a": 1, "b": [2, 3]}`.
+//!
+//! The operators are fast paths: `None` leaves the case to the kernel.
+
+use rupg_common::Result;
+use rupg_func::{Call, Session};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Record, Value, oid};
+
+use super::node::malformed;
+
+/// `pg_proc.oid` of [`to_jsonb`].
+pub(super) const TO_JSONB: u32 = 3787;
+
+/// The kernel of `to_jsonb`. rupg's builds a `json` and parses it.
+pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ([of], [value]) = (call.args, arguments) else { return Err(malformed("to_jsonb without its argument")) };
+    let mut text = String::new();
+    write_value(*of, value, call.session, &mut text).map(|()| Value::Text(text))
+}
+
+fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) -> Result<()> {
+    match (of, value) {
+        (oid::JSONB, Value::Text(text)) => out.push_str(text),
+        (oid::TEXT | oid::VARCHAR, Value::Text(text)) => write_string(text, out),
+        (_, Value::Record(row)) if let Some(keys) = sorted_keys(of, row, session) => {
+            out.reserve(super::value_bytes(value));
+            out.push('{');
+            for (number, (at, key)) in keys.into_iter().enumerate() {
+                out.push_str(if number > 0 { ", " } else { "" });
+                write_string(key, out);
+                out.push_str(": ");
+                write_value(row.types[at], &row.values[at], session, out)?;
+            }
+            out.push('}');
+        }
+        // The `json` of these may not be normalised.
+        (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
+            let mut json = String::new();
+            rupg_func::json_value(of, value, false, session, &mut json)?;
+            out.push_str(&rupg_types::jsonb_in(&json)?);
+        }
+        _ => rupg_func::json_value(of, value, false, session, out)?,
+    }
+    Ok(())
+}
+
+/// The positions and names of a row's fields. Shorter names come first, and of equal names the last stays.
+fn sorted_keys<'a>(of: u32, row: &'a Record, session: &'a dyn Session) -> Option<Vec<(usize, &'a str)>> {
+    let mut keys: Vec<_> = match &row.names {
+        Some(names) => names.iter().map(String::as_str).enumerate().collect(),
+        None => {
+            let columns = &session.catalog()?.relation(builtin::type_by_oid(of)?.relid)?.columns;
+            columns.iter().filter(|column| !column.dropped).map(|column| column.name.as_str()).enumerate().collect()
+        }
+    };
+    let is_complete = keys.len() == row.values.len() && keys.len() == row.types.len();
+    keys.sort_unstable_by_key(|&(at, name)| (name.len(), name, !at));
+    keys.dedup_by_key(|(_, name)| *name);
+    is_complete.then_some(keys)
+}
+
+fn write_string(text: &str, out: &mut String) {
+    if needs_escapes(text) { rupg_types::json_escape(text, out) } else { out.extend(["\"", text, "\""]) }
+}
+
+/// Without an early exit, the loop is vectorised.
+fn needs_escapes(text: &str) -> bool {
+    text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+/// The operator `->`.
+pub(super) fn field(document: &str, key: &str) -> Option<Value> {
+    Some(find(document, key)?.map_or(Value::Null, Value::text))
+}
+
+/// The operator `->>`.
+pub(super) fn field_text(document: &str, key: &str) -> Option<Value> {
+    match find(document, key)? {
+        None | Some("null") => Some(Value::Null),
+        Some(value) => match value.strip_prefix('"') {
+            Some(string) => string.strip_suffix('"').filter(|text| !text.contains('\\')).map(Value::text),
+            None => Some(Value::text(value)),
+        },
+    }
+}
+
+/// The text of a field's value; `Some(None)` if the object has no such field.
+fn find<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
+    if needs_escapes(key) {
+        return None;
+    }
+    let mut rest = document.strip_prefix('{')?;
+    while rest != "}" {
+        let (name, after_name) = split_value(rest)?;
+        let (value, after_value) = split_value(after_name.strip_prefix(": ")?)?;
+        if name.strip_prefix('"')?.strip_suffix('"')? == key {
+            return Some(Some(value));
+        }
+        rest = after_value.strip_prefix(", ").unwrap_or(after_value);
+    }
+    Some(None)
+}
+
+/// Splits the text within an object after its first key or value.
+fn split_value(text: &str) -> Option<(&str, &str)> {
+    let (mut bytes, mut depth, mut in_string) = (text.bytes().enumerate(), 0_isize, false);
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = bytes.next(),
+            _ if in_string => {}
+            b',' | b':' | b'}' if depth == 0 => return Some(text.split_at(at)),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}

@@ -1,0 +1,298 @@
+//! Prefix-free bytes whose order is that of a type's default B-tree operator class.
+//!
+//! Indexes store those of [`stored_sort_key`], so a change of these is a change of the format.
+
+use rupg_common::{Error, Result};
+use rupg_pgcatalog::builtin;
+use rupg_types::{
+    Array, Inet, JsonItem, JsonToken, JsonTree, Lexeme, QueryItem, RANGE_EMPTY, RANGE_LB_INC, RANGE_LB_INF,
+    RANGE_UB_INC, RANGE_UB_INF, Range, TSQUERY_NOT, Value, oid,
+};
+
+use super::fast_path;
+use crate::{extensions::base_type, values::keys};
+
+/// Marks within a list: a shorter list comes first, and NULL comes after all values.
+const END: u8 = 0;
+const ITEM: u8 = 1;
+const NULL: u8 = 2;
+
+/// What a type adds to the order that its [`Value`]s suggest. Arrays and ranges have the encoding of their elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyEncoding {
+    Plain,
+    /// `character`: trailing spaces do not count.
+    BlankPadded,
+    Unsigned,
+    Enum,
+    Jsonb,
+    /// The length counts first.
+    OidVector,
+    /// The base type of an extension, with its oid.
+    Extension(u32),
+}
+
+/// Indexes may store the sort keys of a type that is no domain. The order of an enum can change, and a composite type may hold one.
+pub fn has_stored_sort_key(type_oid: u32) -> bool {
+    let is_built_in =
+        |row: &&builtin::TypeRow| row.oid < rupg_catalog::FIRST_NORMAL_OID && matches!(row.kind, b'b' | b'r' | b'm');
+    builtin::type_by_oid(type_oid).filter(is_built_in).is_some_and(|row| match row.category {
+        b'A' => has_stored_sort_key(row.elem),
+        _ => !matches!(type_oid, oid::TSVECTOR | oid::TSQUERY | oid::BIT | oid::VARBIT),
+    })
+}
+
+/// The bytes of a value that is not NULL, of a type that [`has_stored_sort_key`].
+pub fn stored_sort_key(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    KeyEncoding::of(type_oid).write(value, &mut bytes).map(|()| bytes)
+}
+
+impl KeyEncoding {
+    pub fn of(type_oid: u32) -> Self {
+        match type_oid {
+            _ if fast_path::is_comparable(type_oid) => KeyEncoding::Plain,
+            oid::BPCHAR => KeyEncoding::BlankPadded,
+            oid::XID8 | oid::PG_LSN | oid::MACADDR8 => KeyEncoding::Unsigned,
+            oid::JSONB => KeyEncoding::Jsonb,
+            oid::OIDVECTOR => KeyEncoding::OidVector,
+            _ if base_type::exactly(type_oid).is_some() => KeyEncoding::Extension(type_oid),
+            _ => {
+                let inner = match builtin::type_by_oid(type_oid).map(|row| (row.kind, row)) {
+                    Some((b'e', _)) => return KeyEncoding::Enum,
+                    Some((b'd', row)) => Some(row.base),
+                    Some((b'r', _)) => builtin::range_subtype(type_oid),
+                    Some((b'm', _)) => builtin::multirange_range(type_oid),
+                    other => other.map(|(_, row)| row.elem).filter(|element| *element != 0),
+                };
+                inner.map_or(KeyEncoding::Plain, KeyEncoding::of)
+            }
+        }
+    }
+
+    /// Appends the bytes of a value that is not NULL.
+    pub fn write(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        match value {
+            Value::Int8(number) if self == KeyEncoding::Unsigned => out.extend_from_slice(&number.to_be_bytes()),
+            Value::Int8(number) | Value::Time(number) | Value::Timestamp(number) | Value::TimestampTz(number) => {
+                integer(*number, out)
+            }
+            Value::Int4(number) | Value::Date(number) => integer((*number).into(), out),
+            Value::Int2(number) => integer((*number).into(), out),
+            Value::Oid(label) if self == KeyEncoding::Enum => {
+                let unknown = || Error::internal(format!("invalid internal value for enum: {label}"));
+                length(builtin::enum_label_place(*label).ok_or_else(unknown)?, out);
+            }
+            Value::Oid(number) => integer((*number).into(), out),
+            Value::Bool(truth) => out.push((*truth).into()),
+            Value::Char(byte) => out.push(*byte),
+            Value::Float4(number) => float((*number).into(), out),
+            Value::Float8(number) => float(*number, out),
+            Value::Numeric(_) | Value::Interval(_) | Value::TimeTz(..) => keys::write(0, value, out)?,
+            Value::Text(text) => self.text(text, out)?,
+            Value::Bytea(bytes) => string(bytes, out),
+            Value::Uuid(bytes) => out.extend_from_slice(bytes),
+            Value::Inet(address) => inet(address, out),
+            Value::Array(array) => self.array(array, out)?,
+            Value::Record(row) => {
+                for (of, field) in row.types.iter().zip(&row.values) {
+                    KeyEncoding::of(*of).item(field, out)?;
+                }
+                out.push(END);
+            }
+            Value::Range(range) => self.range(range, out)?,
+            Value::Multirange(ranges) => {
+                ranges.iter().try_for_each(|range| self.range(range, out))?;
+                out.push(END);
+            }
+            Value::TsVector(lexemes) => tsvector(lexemes, out),
+            Value::TsQuery(items) => tsquery(items, out),
+            Value::JsonPath(_) | Value::Null => super::serialize(value, out),
+        }
+        Ok(())
+    }
+
+    fn text(self, text: &str, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            KeyEncoding::BlankPadded => string(text.trim_end_matches(' ').as_bytes(), out),
+            KeyEncoding::Jsonb => jsonb(text, out)?,
+            KeyEncoding::Extension(of) if let Some(base) = base_type::exactly(of) => {
+                string((base.sort_key)(text)?.as_bytes(), out)
+            }
+            _ => string(text.as_bytes(), out),
+        }
+        Ok(())
+    }
+
+    fn item(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        out.push(if value.is_null() { NULL } else { ITEM });
+        self.write(value, out)
+    }
+
+    /// The elements decide, then the shape (manual, 9.19).
+    fn array(self, array: &Array<Value>, out: &mut Vec<u8>) -> Result<()> {
+        if self == KeyEncoding::OidVector && !matches!(array.values.first(), Some(Some(Value::Array(_)))) {
+            length(array.values.len(), out);
+        }
+        array.values.iter().try_for_each(|element| self.item(element.as_ref().unwrap_or(&Value::Null), out))?;
+        out.extend([END, array.dims.len() as u8]);
+        array.dims.iter().for_each(|dimension| integer(dimension.len.into(), out));
+        array.dims.iter().for_each(|dimension| integer(dimension.lower.into(), out));
+        Ok(())
+    }
+
+    /// The empty range comes first. Then the lower bound decides, then the upper.
+    fn range(self, range: &Range, out: &mut Vec<u8>) -> Result<()> {
+        let has = |flag: u8| range.flags & flag != 0;
+        if has(RANGE_EMPTY) {
+            out.push(END);
+            return Ok(());
+        }
+        out.extend([ITEM, (!has(RANGE_LB_INF)).into()]);
+        if !has(RANGE_LB_INF) {
+            self.write(&range.lower, out)?;
+            out.push((!has(RANGE_LB_INC)).into());
+        }
+        out.push(has(RANGE_UB_INF).into());
+        if !has(RANGE_UB_INF) {
+            self.write(&range.upper, out)?;
+            out.push(has(RANGE_UB_INC).into());
+        }
+        Ok(())
+    }
+}
+
+/// A byte for the sign and the length, then the significant bytes. Short keys fit into the prefix that a sort compares first.
+#[inline]
+fn integer(number: i64, out: &mut Vec<u8>) {
+    let unused = (if number < 0 { !number } else { number }).leading_zeros() / 8;
+    out.push(if number < 0 { unused } else { 17 - unused } as u8);
+    out.extend_from_slice(&number.wrapping_shl(8 * unused).to_be_bytes());
+    out.truncate(out.len() - unused as usize);
+}
+
+fn length(count: usize, out: &mut Vec<u8>) {
+    integer(count as i64, out);
+}
+
+/// Both zeros are equal, and NaN is the greatest value.
+fn float(number: f64, out: &mut Vec<u8>) {
+    let bits = match number {
+        _ if number.is_nan() => u64::MAX,
+        ..0.0 => !number.to_bits(),
+        _ => number.to_bits() | 1 << 63,
+    };
+    out.extend_from_slice(&bits.to_be_bytes());
+}
+
+/// Two zeros end a string. A zero within it is followed by a one.
+fn string(bytes: &[u8], out: &mut Vec<u8>) {
+    if bytes.contains(&0) {
+        out.extend(bytes.iter().flat_map(|byte| [*byte, 1].into_iter().take(if *byte == 0 { 2 } else { 1 })));
+    } else {
+        out.extend_from_slice(bytes);
+    }
+    out.extend_from_slice(&[0, 0]);
+}
+
+/// The family, the network as a list of bits, then the whole address.
+fn inet(address: &Inet, out: &mut Vec<u8>) {
+    out.push(address.family.max_bits());
+    let bits = address.addr.iter().flat_map(|byte| (0..8).rev().map(move |bit| ITEM + (byte >> bit & 1)));
+    out.extend(bits.take(address.bits.into()).chain([END]));
+    out.extend_from_slice(&address.addr[..usize::from(address.family.max_bits() / 8)]);
+}
+
+/// The order of the manual's 8.14.4. A scalar at the top counts as an array of one element, and comes before real ones.
+fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
+    let tree = JsonTree::parse(text)?;
+    let container = |rank, count, is_real: bool, out: &mut Vec<u8>| {
+        out.push(rank);
+        length(count, out);
+        out.push(is_real.into());
+    };
+    for token in tree.tokens() {
+        match token {
+            JsonToken::End { .. } => {}
+            JsonToken::Key(key, _) => string(key.as_bytes(), out),
+            JsonToken::Begin { raw: true, .. } => container(4, 1, false, out),
+            JsonToken::Begin { node, .. } | JsonToken::Scalar { node, .. } => match tree.item(node) {
+                JsonItem::Null => out.push(0),
+                JsonItem::String(text) => {
+                    out.push(1);
+                    string(text.as_bytes(), out);
+                }
+                JsonItem::Number => {
+                    out.push(2);
+                    keys::write(0, &Value::Numeric(rupg_types::numeric_in(tree.text(node), -1)?), out)?;
+                }
+                JsonItem::Bool(truth) => out.extend([3, (*truth).into()]),
+                JsonItem::Array(elements) => container(4, elements.len(), true, out),
+                JsonItem::Object(fields) => container(5, fields.len(), true, out),
+            },
+        }
+    }
+    Ok(())
+}
+
+/// PostgreSQL's `silly_cmp_tsvector`: the stored size, then the lexemes, with their positions in descending order.
+fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
+    length(rupg_types::tsvector_size(lexemes), out);
+    length(lexemes.len(), out);
+    for lexeme in lexemes {
+        out.push(lexeme.positions.is_empty().into());
+        string(lexeme.word.as_bytes(), out);
+        integer(-(lexeme.positions.len() as i64), out);
+        // The two highest bits are the weight, which counts after the position.
+        out.extend(lexeme.positions.iter().flat_map(|position| (!position.rotate_left(2)).to_be_bytes()));
+    }
+}
+
+/// PostgreSQL's `CompareTSQ`: the sizes, then the items in prefix order. A distance counts after its operands.
+fn tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
+    let stored_bytes = |item: &QueryItem| if let QueryItem::Operand { word, .. } = item { word.len() + 1 } else { 0 };
+    length(items.len(), out);
+    length(items.iter().map(stored_bytes).sum(), out);
+    // For each open operator: whether its last operand has begun, and its distance.
+    let mut open: Vec<(bool, u16)> = Vec::new();
+    for item in items {
+        match item {
+            QueryItem::Operator { op, distance, .. } => {
+                out.extend([0, !op]);
+                open.push((*op == TSQUERY_NOT, *distance));
+            }
+            QueryItem::Operand { word, .. } => {
+                out.push(1);
+                integer(-i64::from(rupg_types::legacy_crc32(word.as_bytes())), out);
+                string(word.as_bytes(), out);
+                while let Some((_, distance)) = open.pop_if(|(is_last, _)| std::mem::replace(is_last, true)) {
+                    out.extend((!distance).to_be_bytes());
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_sort_keys_keep_their_bytes() {
+        let examples = [
+            (oid::NUMERIC, "1.50", "038000000213890000"),
+            (oid::INTERVAL, "1 ms", "800000000000000000000000000003e8"),
+            (oid::FLOAT8, "1", "bff0000000000000"),
+            (oid::INT4, "-2", "07fe"),
+            (oid::TEXT_ARRAY, "{a,NULL}", "01610000020000010a020a01"),
+            (oid::INT4RANGE, "[1,2)", "01010a0100000a0200"),
+            (oid::INET, "128.0.0.1/2", "2002010080000001"),
+            (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
+        ];
+        for (of, text, expected) in examples {
+            let key = stored_sort_key(of, &crate::io::input(of, -1, text, &crate::Facts::default()).unwrap()).unwrap();
+            assert!(has_stored_sort_key(of));
+            assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Evaluation of the expressions of a plan (PostgreSQL manual, 4.2).
+//!
+//! An expression is compiled once into a tree of closures, with its functions and domains looked up. Operands that are registers,
+//! parameters or constants are borrowed. Common operators have fast paths, and leave every error and rare case to rupg's kernels.
+//!
+//! In a plan's expression, `Var` is a register and `SubColumn` is a subplan.
+
+mod array_test;
+mod coercion;
+mod compiler;
+mod conditional;
+mod constructor;
+mod container;
+pub(crate) mod decimal;
+mod environment;
+pub(crate) mod fast_path;
+pub(crate) mod function;
+mod jsonb;
+mod key_encoding;
+mod node;
+mod serialization;
+mod set_call;
+mod sort_order;
+mod subscript;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
+
+use rupg_analyze::{Expr, ExprKind, JoinRow, Var};
+use rupg_common::Result;
+use rupg_types::Value;
+
+use compiler::Compiler;
+pub(crate) use constructor::append_subarray;
+pub use constructor::{array_of, record_of};
+pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
+pub use key_encoding::{has_stored_sort_key, stored_sort_key};
+use node::{Node, Scope};
+pub use serialization::{deserialize, serialize, value_bytes};
+pub use set_call::{SetCall, SetRows};
+pub use sort_order::SortOrder;
+
+/// The expression that reads a register.
+pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
+    Expr { typmod, ..Expr::new(ExprKind::Var(Var { relation: id.index(), attnum: 1, levels_up: 0 }), type_oid) }
+}
+
+/// The register that an expression is.
+#[inline]
+pub fn as_column(expr: &Expr) -> Option<ColumnId> {
+    match &expr.kind {
+        ExprKind::Var(var) => Some(ColumnId(var.relation as u32)),
+        _ => None,
+    }
+}
+
+/// The expression that gives the value of a subplan.
+pub fn subplan(id: SubplanId, type_oid: u32, typmod: i32) -> Expr {
+    Expr { typmod, ..Expr::new(ExprKind::SubColumn(id.index()), type_oid) }
+}
+
+/// The expression that builds a row with named fields. `type_oid` is a row type or `record`.
+pub fn named_row(names: Vec<String>, fields: Vec<Expr>, type_oid: u32) -> Expr {
+    Expr::new(ExprKind::JoinRow(Box::new(JoinRow { alias: None, names, fields })), type_oid)
+}
+
+/// An expression, and what it is compiled to at its first use. Clones share both.
+pub(crate) struct LazyProgram<T>(Arc<(Expr, OnceLock<T>)>);
+
+impl<T> LazyProgram<T> {
+    pub fn new(expr: Expr) -> Self {
+        LazyProgram(Arc::new((expr, OnceLock::new())))
+    }
+
+    pub fn expr(&self) -> &Expr {
+        &self.0.0
+    }
+
+    /// An error is not kept, so the next use compiles again.
+    #[inline]
+    pub fn get(&self, compile: impl FnOnce(&Expr) -> Result<T>) -> Result<&T> {
+        let (expr, program) = &*self.0;
+        match program.get() {
+            Some(program) => Ok(program),
+            None => compile(expr).map(|new| program.get_or_init(|| new)),
+        }
+    }
+}
+
+impl<T> Clone for LazyProgram<T> {
+    fn clone(&self) -> Self {
+        LazyProgram(Arc::clone(&self.0))
+    }
+}
+
+impl<T> PartialEq for LazyProgram<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.expr() == other.expr()
+    }
+}
+
+impl<T> fmt::Debug for LazyProgram<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.expr().fmt(formatter)
+    }
+}
+
+/// An expression that gives one value. It keeps the functions and domain constraints that it has found at its first use.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Scalar(LazyProgram<Node>);
+
+impl Scalar {
+    /// Compiles nothing yet.
+    pub fn new(expr: Expr) -> Self {
+        Scalar(LazyProgram::new(expr))
+    }
+
+    /// What it computes.
+    #[inline]
+    pub fn expr(&self) -> &Expr {
+        self.0.expr()
+    }
+
+    /// Its value for the current row. The errors of its functions; 0A000 for a function without an implementation.
+    #[inline]
+    pub fn eval(&self, environment: &mut dyn Environment) -> Result<Value> {
+        self.node(environment)?.value(&mut Scope::new(environment))
+    }
+
+    /// Whether a condition is true, and neither false nor NULL.
+    #[inline]
+    pub fn is_true(&self, environment: &mut dyn Environment) -> Result<bool> {
+        Ok(self.node(environment)?.truth(&mut Scope::new(environment))? == Some(true))
+    }
+
+    #[inline]
+    fn node(&self, environment: &dyn Environment) -> Result<&Node> {
+        environment.runtime().activate();
+        self.0.get(|expr| Compiler::root(expr, environment.runtime()))
+    }
+}

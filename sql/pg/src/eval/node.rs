@@ -1,0 +1,146 @@
+//! The compiled form of an expression.
+
+use std::any::Any;
+
+use rupg_common::{Error, Result};
+use rupg_types::Value;
+
+use super::environment::{Environment, MemoKey};
+use crate::Runtime;
+
+/// The state of one evaluation.
+pub(super) struct Scope<'a> {
+    pub environment: &'a mut dyn Environment,
+    /// What `CaseTest` reads: the operand of CASE, an element that is cast, or the old value in an assignment.
+    placeholder: Option<Value>,
+}
+
+impl<'a> Scope<'a> {
+    #[inline]
+    pub fn new(environment: &'a mut dyn Environment) -> Self {
+        Scope { environment, placeholder: None }
+    }
+
+    #[inline]
+    pub fn runtime(&self) -> &Runtime<'_> {
+        self.environment.runtime()
+    }
+
+    /// Runs `body` with a value for [`Node::Placeholder`].
+    pub fn with_placeholder<T>(&mut self, value: Value, body: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = self.placeholder.replace(value);
+        let result = body(self);
+        self.placeholder = outer;
+        result
+    }
+
+    /// The result of `compute`, from the environment's memo if it is there.
+    pub fn memoize<T>(&mut self, key: MemoKey, compute: impl FnOnce(&mut Self) -> Result<T>) -> Result<T>
+    where
+        T: Any + Clone + Send + Sync,
+    {
+        if let Some(known) = self.environment.memo().and_then(|memo| memo.get::<T>(key)) {
+            return Ok(known.clone());
+        }
+        let value = compute(self)?;
+        if let Some(memo) = self.environment.memo() {
+            memo.insert(key, &value);
+        }
+        Ok(value)
+    }
+}
+
+type Closure<T> = Box<dyn Fn(&mut Scope<'_>) -> Result<T> + Send + Sync>;
+
+/// A compiled expression. Positions count from 0.
+pub(super) enum Node {
+    Constant(Value),
+    Register(usize),
+    Parameter(usize),
+    Placeholder,
+    /// Gives a boolean, `None` for NULL.
+    Predicate(Closure<Option<bool>>),
+    Computation(Closure<Value>),
+}
+
+impl Node {
+    pub fn predicate(test: impl Fn(&mut Scope<'_>) -> Result<Option<bool>> + Send + Sync + 'static) -> Self {
+        Node::Predicate(Box::new(test))
+    }
+
+    pub fn computation(compute: impl Fn(&mut Scope<'_>) -> Result<Value> + Send + Sync + 'static) -> Self {
+        Node::Computation(Box::new(compute))
+    }
+
+    #[inline]
+    pub fn value(&self, scope: &mut Scope<'_>) -> Result<Value> {
+        match self {
+            Node::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
+            Node::Computation(compute) => compute(scope),
+            _ => self.read(&None, scope).cloned(),
+        }
+    }
+
+    #[inline]
+    pub fn truth(&self, scope: &mut Scope<'_>) -> Result<Option<bool>> {
+        match self {
+            Node::Predicate(test) => test(scope),
+            _ => self.inspect(scope, |value, _| Ok(value.as_bool())),
+        }
+    }
+
+    /// The first half of an evaluation without a copy: computes the value, unless it is stored somewhere.
+    #[inline]
+    pub fn compute(&self, scope: &mut Scope<'_>) -> Result<Option<Value>> {
+        match self {
+            Node::Predicate(_) | Node::Computation(_) => self.value(scope).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    /// The second half. Other operands may be computed between the two.
+    #[inline]
+    pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a Scope<'_>) -> Result<&'a Value> {
+        let value = match self {
+            Node::Constant(value) => Some(value),
+            Node::Register(at) => scope.environment.registers().get(*at),
+            Node::Parameter(at) => scope.environment.parameters().get(*at),
+            Node::Placeholder => scope.placeholder.as_ref(),
+            Node::Predicate(_) | Node::Computation(_) => computed.as_ref(),
+        };
+        value.ok_or_else(|| malformed("a column or a parameter without a value"))
+    }
+
+    /// Evaluates the node, and lends its value to `body`.
+    #[inline]
+    pub fn inspect<T>(&self, scope: &mut Scope<'_>, body: impl FnOnce(&Value, &Scope<'_>) -> Result<T>) -> Result<T> {
+        let computed = self.compute(scope)?;
+        body(self.read(&computed, scope)?, scope)
+    }
+}
+
+/// Evaluates two nodes in order, and lends their values to `body`.
+#[inline]
+pub(super) fn inspect_pair<T>(
+    [left, right]: &[Node; 2],
+    scope: &mut Scope<'_>,
+    body: impl FnOnce(&Value, &Value, &Scope<'_>) -> Result<T>,
+) -> Result<T> {
+    let (first, second) = (left.compute(scope)?, right.compute(scope)?);
+    body(left.read(&first, scope)?, right.read(&second, scope)?, scope)
+}
+
+/// Evaluates nodes in order.
+pub(super) fn values(nodes: &[Node], scope: &mut Scope<'_>) -> Result<Vec<Value>> {
+    let mut values = Vec::with_capacity(nodes.len());
+    for node in nodes {
+        values.push(node.value(scope)?);
+    }
+    Ok(values)
+}
+
+/// The error for what the analyser or the planner should not have let through.
+#[cold]
+pub(super) fn malformed(what: &str) -> Error {
+    Error::internal(format!("an expression has {what}"))
+}

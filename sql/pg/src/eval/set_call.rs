@@ -1,0 +1,155 @@
+//! Set-returning functions, and functions in FROM (manual, 7.2.1.4 and 38.5.9).
+//!
+//! `generate_series` computes its values as they are read. Any other function gives all values at its start.
+
+use std::vec;
+
+use rupg_analyze::{Column, Expr, ExprKind};
+use rupg_common::Result;
+use rupg_func::{Call, SetKernel};
+use rupg_types::Value;
+
+use super::{Environment, LazyProgram, Scalar, function::Function};
+use crate::functions::{own, sizes};
+
+/// Values of a series of timestamps or numerics that one call of its kernel computes.
+const SERIES_BATCH: usize = 64;
+
+/// A call that gives any number of rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SetCall {
+    program: LazyProgram<Program>,
+    /// The number of columns, if the fields of each value become columns.
+    width: Option<usize>,
+}
+
+enum Program {
+    Set(Box<Function>, Vec<Scalar>),
+    Single(Scalar),
+}
+
+impl SetCall {
+    /// A call whose rows have one column, which may be a record.
+    pub fn in_select_list(expr: Expr) -> Self {
+        SetCall { program: LazyProgram::new(expr), width: None }
+    }
+
+    /// A call whose rows have these columns. An expression that returns no set gives one row.
+    pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
+        let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
+        SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()) }
+    }
+
+    /// The call.
+    pub fn expr(&self) -> &Expr {
+        self.program.expr()
+    }
+
+    /// Evaluates the arguments for the current row, and calls the function.
+    pub fn start(&self, environment: &mut dyn Environment) -> Result<SetRows> {
+        let program = self.program.get(|expr| match &expr.kind {
+            ExprKind::Func(call) if call.retset => {
+                let (function, arguments) = Function::of_call(call, expr.ty, environment.runtime())?;
+                Ok(Program::Set(Box::new(function), arguments.iter().cloned().map(Scalar::new).collect()))
+            }
+            _ => Ok(Program::Single(Scalar::new(expr.clone()))),
+        })?;
+        let source = match program {
+            Program::Single(value) => Source::Values(vec![value.eval(environment)?].into_iter()),
+            Program::Set(function, arguments) => {
+                let arguments = arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<_>>()?;
+                Source::new(function, arguments, environment)?
+            }
+        };
+        Ok(SetRows { source, width: self.width })
+    }
+}
+
+/// The remaining rows of a call.
+pub struct SetRows {
+    source: Source,
+    width: Option<usize>,
+}
+
+impl SetRows {
+    /// Replaces `row` by the next row; `false` at the end.
+    pub fn next(&mut self, environment: &mut dyn Environment, row: &mut Vec<Value>) -> Result<bool> {
+        row.clear();
+        match self.source.next(environment)? {
+            None => return Ok(false),
+            Some(Value::Record(record)) if self.width.is_some() => *row = record.values,
+            Some(value) => row.push(value),
+        }
+        if let Some(width) = self.width {
+            row.resize(width, Value::Null);
+        }
+        Ok(true)
+    }
+}
+
+enum Source {
+    Values(vec::IntoIter<Value>),
+    Elements(vec::IntoIter<Option<Value>>),
+    Integers {
+        next: Option<i64>,
+        last: i64,
+        step: i64,
+        is_int4: bool,
+    },
+    /// `arguments` describe the rest of the series after `batch`.
+    Series {
+        kernel: SetKernel,
+        arguments: Option<Vec<Value>>,
+        batch: vec::IntoIter<Vec<Value>>,
+    },
+}
+
+impl Source {
+    fn new(function: &Function, mut arguments: Vec<Value>, environment: &dyn Environment) -> Result<Self> {
+        if let (own::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
+            return Ok(Source::Elements(std::mem::take(&mut array.values).into_iter()));
+        }
+        if sizes::is_series(function.row.oid) && !function.skips(&arguments) {
+            let integer = |at: usize| arguments.get(at).map_or(Some(1), Value::as_i64);
+            if let (next, Some(last), Some(step @ (..=-1 | 1..))) = (integer(0), integer(1), integer(2)) {
+                return Ok(Source::Integers {
+                    next,
+                    last,
+                    step,
+                    is_int4: function.row.rettype == rupg_types::oid::INT4,
+                });
+            }
+            if let Some(kernel) = rupg_func::set_kernel(function.row.oid) {
+                return Ok(Source::Series { kernel, arguments: Some(arguments), batch: vec::IntoIter::default() });
+            }
+        }
+        Ok(Source::Values(function.call_set(&arguments, environment.runtime())?.into_iter()))
+    }
+
+    fn next(&mut self, environment: &dyn Environment) -> Result<Option<Value>> {
+        Ok(match self {
+            Source::Values(values) => values.next(),
+            Source::Elements(elements) => elements.next().map(|element| element.unwrap_or(Value::Null)),
+            Source::Integers { next, last, step, is_int4 } => {
+                let current = next.filter(|current| if *step > 0 { *current <= *last } else { *current >= *last });
+                *next = current.and_then(|current| current.checked_add(*step));
+                current.map(|current| if *is_int4 { Value::Int4(current as i32) } else { Value::Int8(current) })
+            }
+            Source::Series { kernel, arguments, batch } => {
+                if let Some(mut rest) = arguments.take_if(|_| batch.len() == 0) {
+                    let want = Some(SERIES_BATCH + 1);
+                    let mut rows = kernel(
+                        &Call { session: environment.runtime(), args: &[], ret: 0, variadic: false, want },
+                        &rest,
+                    )?;
+                    if rows.len() > SERIES_BATCH {
+                        rest.splice(..1, rows.pop().unwrap_or_default());
+                        *arguments = Some(rest);
+                    }
+                    *batch = rows.into_iter();
+                }
+                batch.next().and_then(|mut row| row.pop())
+            }
+        })
+    }
+}

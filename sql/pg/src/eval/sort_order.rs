@@ -1,0 +1,108 @@
+//! The order or the equality of a key of a sort, a group or a hash join (manual, 7.5 and 38.16.6).
+
+use std::cmp::Ordering;
+
+use rupg_analyze::SortGroup;
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::Result;
+use rupg_func::base_type;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
+
+use super::{fast_path, function::Function, key_encoding::KeyEncoding};
+use crate::Runtime;
+
+/// How the values of a key compare. Types that compare alike, such as all integers, have equal orders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SortOrder {
+    /// The greatest value comes first.
+    pub descending: bool,
+    /// NULL comes before all values, whatever the direction.
+    pub nulls_first: bool,
+    encoding: KeyEncoding,
+    /// The function and the operand type of an operator of USING that does not give the type's default order.
+    precedes: Option<(u32, u32)>,
+}
+
+impl SortOrder {
+    /// The order of an item of ORDER BY, GROUP BY or DISTINCT over values of this type.
+    pub fn new(type_oid: u32, item: &SortGroup) -> Self {
+        let operator = builtin::operator_by_oid(item.operator);
+        let name = operator.map_or("<", |row| row.name);
+        let is_default = item.sort < FIRST_NORMAL_OID && matches!(name, "<" | ">" | "~<~" | "~>~");
+        SortOrder {
+            descending: name.contains('>'),
+            nulls_first: item.nulls_first,
+            encoding: KeyEncoding::of(type_oid),
+            precedes: (!is_default).then_some((item.sort, type_oid)),
+        }
+    }
+
+    /// The default order of a type, with NULL last.
+    pub fn ascending(type_oid: u32) -> Self {
+        SortOrder { descending: false, nulls_first: false, encoding: KeyEncoding::of(type_oid), precedes: None }
+    }
+
+    /// An order whose encodings are equal exactly when the operator with this function is true. `None` if there is none.
+    pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
+        let family = |of| match of {
+            oid::INT2 | oid::INT4 => oid::INT8,
+            oid::FLOAT4 => oid::FLOAT8,
+            oid::NAME => oid::TEXT,
+            _ => of,
+        };
+        let operator =
+            builtin::operators_named("=").find(|row| row.code == function && (row.can_hash || row.can_merge))?;
+        if function >= FIRST_NORMAL_OID || family(operator.left) != family(operator.right) {
+            return None;
+        }
+        match builtin::type_by_oid(operator.left)?.kind {
+            // Anonymous rows may have unlike fields, for which the operator raises an error.
+            b'p' => (base_type(left) == base_type(right) && left != oid::RECORD).then(|| SortOrder::ascending(left)),
+            _ => Some(SortOrder::ascending(operator.left)),
+        }
+    }
+
+    /// The bytes of [`SortOrder::encode`] give the order, and not only the equality.
+    pub fn is_encodable(&self) -> bool {
+        self.precedes.is_none()
+    }
+
+    /// Appends bytes that compare as the value does. No encoding is a prefix of another, so keys can be concatenated.
+    #[inline]
+    pub fn encode(&self, value: &Value, runtime: &Runtime<'_>, bytes: &mut Vec<u8>) -> Result<()> {
+        if matches!(value, Value::Null) {
+            bytes.push(if self.nulls_first { 0 } else { 2 });
+            return Ok(());
+        }
+        if matches!(value, Value::Oid(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_))
+        {
+            // These may look up the types of users.
+            runtime.activate();
+        }
+        bytes.push(1);
+        let start = bytes.len();
+        self.encoding.write(value, bytes)?;
+        if self.descending {
+            bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        Ok(())
+    }
+
+    /// `Less` if `left` comes first.
+    pub fn compare(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Ordering> {
+        if let Some((function, of)) = self.precedes.filter(|_| !left.is_null() && !right.is_null()) {
+            let precedes = Function::new(function, vec![of; 2], oid::BOOL, runtime)?;
+            return Ok(precedes.test(right, left, runtime)?.cmp(&precedes.test(left, right, runtime)?));
+        }
+        if self.encoding == KeyEncoding::Plain
+            && let Some(order) = fast_path::compare(left, right)
+        {
+            return Ok(if self.descending { order.reverse() } else { order });
+        }
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        self.encode(left, runtime, &mut first)?;
+        self.encode(right, runtime, &mut second)?;
+        Ok(first.cmp(&second))
+    }
+}

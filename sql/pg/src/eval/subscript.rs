@@ -1,0 +1,174 @@
+//! Subscripts: elements and slices of arrays, read and assigned (manual, 8.15.3 and 8.15.4).
+//!
+//! `name`, `point`, `lseg`, `box` and `line` are arrays of a fixed length, which count from 0 and have no slices.
+
+use rupg_analyze::{Expr, ExprKind, Subscript};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Array, ArrayDim, NAME_MAX_BYTES, Value, oid};
+
+use super::{
+    compiler::Compiler,
+    constructor::as_element,
+    node::{Node, Scope, malformed},
+};
+use crate::parse::parsed::not_yet;
+
+/// One bound for each dimension; `None` where a slice leaves it out.
+struct Bounds<T> {
+    upper: Vec<Option<T>>,
+    /// `None` for an element.
+    lower: Option<Vec<Option<T>>>,
+}
+
+impl Bounds<Node> {
+    /// `None` if a subscript is NULL.
+    fn evaluate(&self, scope: &mut Scope<'_>) -> Result<Option<Bounds<i32>>> {
+        let mut has_null = false;
+        let mut bound = |node: &Option<Node>| -> Result<Option<i32>> {
+            let value = node.as_ref().map(|node| node.value(scope)).transpose()?;
+            has_null |= matches!(value, Some(Value::Null));
+            Ok(value.and_then(|value| value.as_i64()).map(|number| number as i32))
+        };
+        let upper = self.upper.iter().map(&mut bound).collect::<Result<_>>()?;
+        let lower = self.lower.as_ref().map(|lower| lower.iter().map(&mut bound).collect::<Result<_>>()).transpose()?;
+        Ok((!has_null).then_some(Bounds { upper, lower }))
+    }
+}
+
+impl Bounds<i32> {
+    fn fetch(&self, container: &Value) -> Result<Value> {
+        match (container, &self.lower) {
+            (Value::Null, _) => Ok(Value::Null),
+            (Value::Array(array), Some(lower)) => Ok(Value::Array(Box::new(slice(array, lower, &self.upper)))),
+            (Value::Array(array), None) => Ok(element(array, &self.upper).unwrap_or(Value::Null)),
+            (_, Some(_)) => {
+                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "slices of fixed-length arrays not implemented"))
+            }
+            (fixed, None) => Ok(element(&unpack(fixed), &self.upper).unwrap_or(Value::Null)),
+        }
+    }
+
+    fn assign(&self, array: Array<Value>, source: Value) -> Result<Value> {
+        Ok(Value::Array(Box::new(match (&self.lower, source) {
+            (Some(lower), Value::Array(source)) => array.set_slice(lower, &self.upper, *source)?,
+            (Some(_), _) => array,
+            (None, source) => {
+                array.set_element(&Vec::from_iter(self.upper.iter().flatten().copied()), as_element(source))?
+            }
+        })))
+    }
+
+    /// NULL on either side changes nothing.
+    fn assign_fixed(&self, container: Value, source: Value) -> Result<Value> {
+        let (mut bytes, new) = match (container, source) {
+            (container @ Value::Null, _) | (container, Value::Null) => return Ok(container),
+            _ if self.lower.is_some() => {
+                let message = "updates on slices of fixed-length arrays not implemented";
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            (Value::Bytea(bytes), Value::Float8(number)) => (bytes, number.to_be_bytes().to_vec()),
+            (Value::Bytea(bytes), Value::Bytea(point)) if !point.is_empty() => (bytes, point),
+            _ => return Err(not_yet("an assignment to a character of a name")),
+        };
+        let refuse = |message| Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message);
+        let [Some(at)] = self.upper[..] else { return Err(refuse("wrong number of array subscripts")) };
+        let old = usize::try_from(at).ok().and_then(|at| bytes.chunks_exact_mut(new.len()).nth(at));
+        old.ok_or_else(|| refuse("array subscript out of range"))?.copy_from_slice(&new);
+        Ok(Value::Bytea(bytes))
+    }
+}
+
+/// A value of a fixed length as an array. Geometric values are big-endian doubles, and four of them are two points.
+fn unpack(value: &Value) -> Array<Value> {
+    let elements: Vec<Value> = match value {
+        Value::Text(name) => {
+            name.bytes().chain(std::iter::repeat(0)).take(NAME_MAX_BYTES + 1).map(Value::Char).collect()
+        }
+        Value::Bytea(bytes) if bytes.len() == 32 => {
+            bytes.chunks(16).map(|point| Value::Bytea(point.to_vec())).collect()
+        }
+        Value::Bytea(bytes) => {
+            bytes.as_chunks().0.iter().map(|bits| Value::Float8(f64::from_be_bytes(*bits))).collect()
+        }
+        _ => Vec::new(),
+    };
+    Array::vector(elements.into_iter().map(Some).collect())
+}
+
+fn element(array: &Array<Value>, subscripts: &[Option<i32>]) -> Option<Value> {
+    let offset = array.dims.iter().zip(subscripts).try_fold(0, |offset, (dimension, subscript)| {
+        let step = subscript.as_ref()?.checked_sub(dimension.lower).filter(|step| (0..dimension.len).contains(step))?;
+        Some(offset * dimension.len as usize + step as usize)
+    })?;
+    array.values.get(offset).filter(|_| subscripts.len() == array.dims.len())?.clone()
+}
+
+/// The overlap of an array with the bounds, counted from 1.
+fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> Array<Value> {
+    if upper.len() > array.dims.len() {
+        return Array::empty();
+    }
+    let (mut dims, mut offsets) = (Vec::new(), vec![0]);
+    for (at, dimension) in array.dims.iter().enumerate() {
+        let length = i64::from(dimension.len);
+        let step = |bounds: &[Option<i32>]| Some(i64::from((*bounds.get(at)?)?) - i64::from(dimension.lower));
+        let steps =
+            step(lower).map_or(0, |first| first.max(0))..step(upper).map_or(length, |last| length.min(last + 1));
+        if steps.is_empty() {
+            return Array::empty();
+        }
+        dims.push(ArrayDim { len: (steps.end - steps.start) as i32, lower: 1 });
+        offsets =
+            offsets.into_iter().flat_map(|outer: i64| steps.clone().map(move |step| outer * length + step)).collect();
+    }
+    Array { dims, values: offsets.into_iter().map(|offset| array.values.get(offset as usize)?.clone()).collect() }
+}
+
+/// The source of an assignment changes a part of the old element, which it reads as `CaseTest`.
+fn reads_old_value(source: &Expr) -> bool {
+    source.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::CaseTest).then_some(())).is_some()
+}
+
+impl Compiler<'_> {
+    pub fn subscript(self, subscript: &Subscript) -> Result<Node> {
+        let compile = |bounds: &Vec<Option<Expr>>| -> Result<Vec<Option<Node>>> {
+            bounds.iter().map(|bound| bound.as_ref().map(|bound| self.compile(bound)).transpose()).collect()
+        };
+        let bounds =
+            Bounds { upper: compile(&subscript.upper)?, lower: subscript.lower.as_ref().map(compile).transpose()? };
+        let container = self.compile(&subscript.container)?;
+        let Some(source) = &subscript.assign else {
+            return Ok(Node::computation(move |scope| {
+                let computed = container.compute(scope)?;
+                if container.read(&computed, scope)?.is_null() {
+                    return Ok(Value::Null);
+                }
+                bounds
+                    .evaluate(scope)?
+                    .map_or(Ok(Value::Null), |bounds| bounds.fetch(container.read(&computed, scope)?))
+            }));
+        };
+        let is_fixed = matches!(
+            rupg_func::base_type(subscript.container.ty),
+            oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
+        );
+        let (reads_old, source) = (reads_old_value(source), self.compile(source)?);
+        Ok(Node::computation(move |scope| {
+            let container = container.value(scope)?;
+            let Some(bounds) = bounds.evaluate(scope)? else {
+                return Err(Error::new(
+                    SqlState::NULL_VALUE_NOT_ALLOWED,
+                    "array subscript in assignment must not be null",
+                ));
+            };
+            let old = if reads_old { bounds.fetch(&container)? } else { Value::Null };
+            let source = scope.with_placeholder(old, |scope| source.value(scope))?;
+            match container {
+                _ if is_fixed => bounds.assign_fixed(container, source),
+                Value::Null => bounds.assign(Array::empty(), source),
+                Value::Array(array) => bounds.assign(*array, source),
+                _ => Err(malformed("a subscript on a value that is no array")),
+            }
+        }))
+    }
+}

@@ -1,0 +1,209 @@
+//! Under the collations "C" and "POSIX" only ASCII letters have a case and a class. rupg's tree has no collations.
+//!
+//! A COLLATE clause is kept in the upper bits of its operand's location. Collations are then derived bottom-up (manual, 24.2.2),
+//! and a call under "C" gets that collation as a last argument.
+
+use rupg_analyze::{Expr, ExprKind, FuncForm, Query, Relation, types};
+use rupg_common::Error;
+use rupg_sql::nodes::Node;
+use rupg_types::{Value, oid};
+
+use crate::{
+    Names,
+    compat::source::scope::strings,
+    functions::own,
+    oids::object_of,
+    parse::{
+        parsed::parse,
+        walk::{each_node, each_query},
+    },
+};
+
+/// `pg_collation.oid` of "C" and "POSIX".
+const C: u32 = 950;
+const POSIX: u32 = 951;
+/// Bits of a location: the expression has COLLATE "C", or another collation.
+const EXPLICIT_C: usize = 1 << 30;
+const EXPLICIT_DEFAULT: usize = 1 << 29;
+const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
+
+/// The collation of an expression. Among the inputs of a call the greatest wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Collation {
+    Default,
+    ImplicitC,
+    ExplicitDefault,
+    ExplicitC,
+}
+
+impl Collation {
+    fn implicit(is_c: bool) -> Self {
+        if is_c { Collation::ImplicitC } else { Collation::Default }
+    }
+
+    fn is_c(self) -> bool {
+        matches!(self, Collation::ImplicitC | Collation::ExplicitC)
+    }
+}
+
+/// The location that the analysed form of an operand has.
+fn location(operand: &mut Node) -> Option<&mut i32> {
+    Some(match operand {
+        Node::A_Const(it) => &mut it.location,
+        Node::ColumnRef(it) => &mut it.location,
+        Node::ParamRef(it) => &mut it.location,
+        Node::FuncCall(it) => &mut it.location,
+        Node::A_Expr(it) => &mut it.location,
+        Node::A_ArrayExpr(it) => &mut it.location,
+        Node::CaseExpr(it) => &mut it.location,
+        Node::CoalesceExpr(it) => &mut it.location,
+        Node::MinMaxExpr(it) => &mut it.location,
+        Node::SubLink(it) => &mut it.location,
+        // These may leave no node of their own.
+        Node::TypeCast(it) => location(it.arg.as_mut()?)?,
+        Node::A_Indirection(it) => location(it.arg.as_mut()?)?,
+        Node::CollateClause(it) => location(it.arg.as_mut()?)?,
+        _ => return None,
+    })
+}
+
+/// Marks the operands of the COLLATE clauses of a statement. Returns their new locations.
+pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
+    let mut marked = Vec::new();
+    each_node(statement, &mut |node| {
+        let Node::CollateClause(clause) = node else { return };
+        let is_c = matches!(strings(&clause.collname).last(), Some("C" | "POSIX" | "ucs_basic"));
+        if let Some(place) = clause.arg.as_mut().and_then(location).filter(|place| **place as usize & MARKS == 0) {
+            *place |= (if is_c { EXPLICIT_C } else { EXPLICIT_DEFAULT }) as i32;
+            marked.push(*place as usize);
+        }
+    });
+    marked
+}
+
+/// Takes the mark from the position of an error.
+pub(crate) fn locate(error: Error) -> Error {
+    let position = error.position().map(|position| position & !MARKS);
+    error.with_position(position)
+}
+
+/// The arguments of a call without the one that [`put_in`] has added, and whether the collation is "C".
+pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
+    match arguments {
+        [rest @ .., Value::Oid(C)] if own::uses_collation(function) => (rest, true),
+        _ => (arguments, false),
+    }
+}
+
+/// Adds the argument to the calls of a query whose functions have been replaced.
+pub(crate) fn put_in(query: &mut Query, names: &Names) {
+    let mut is_affected = |expr: &Expr, _| {
+        let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
+        (is_marked || matches!(&expr.kind, ExprKind::Func(call) if own::uses_collation(call.oid))).then_some(())
+    };
+    let mut targets = Vec::new();
+    each_query(query, &mut |query| {
+        targets.extend(query.write.as_ref().map(|write| (write.name.clone(), write.table)));
+        if query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_affected).is_some()) {
+            Derivation { names, targets: &targets, levels: Vec::new(), view_marks: Vec::new() }.query(query);
+        }
+    });
+}
+
+struct Derivation<'a> {
+    names: &'a Names,
+    /// The names and oids of the tables that the statement writes.
+    targets: &'a [(String, u32)],
+    /// For each query level, the innermost last: for each relation, which columns have the collation "C".
+    levels: Vec<Vec<Vec<bool>>>,
+    /// The marks of the view that is being read. rupg parses a view by itself.
+    view_marks: Vec<usize>,
+}
+
+impl Derivation<'_> {
+    /// Returns which output columns have the collation "C".
+    fn query(&mut self, query: &mut Query) -> Vec<bool> {
+        let level = self.levels.len();
+        self.levels.push(Vec::new());
+        for relation in &mut query.relations {
+            let columns = self.relation(relation);
+            self.levels[level].push(columns);
+        }
+        let mut columns = Vec::from_iter(query.exprs_mut().into_iter().map(|expr| self.expr(expr).is_c()));
+        columns.truncate(query.targets.len());
+        self.levels.pop();
+        columns
+    }
+
+    fn relation(&mut self, relation: &mut Relation) -> Vec<bool> {
+        let Some(inner) = &mut relation.subquery else {
+            return (0..relation.columns.len()).map(|at| self.names.has_c_collation(relation.oid, at)).collect();
+        };
+        if relation.oid == 0 {
+            let columns = self.query(inner);
+            // Generated columns read the new row from a subquery with the table's name. The row has the table's collations.
+            let is_new_row = relation.alias.is_none() && relation.cte.is_none();
+            return match self.targets.iter().rfind(|(name, _)| is_new_row && *name == relation.name) {
+                Some((_, table)) => (0..columns.len()).map(|at| self.names.has_c_collation(*table, at)).collect(),
+                None => columns,
+            };
+        }
+        let marks = marks_of_view(relation.oid, self.names).unwrap_or_default();
+        let outer = std::mem::replace(&mut self.view_marks, marks);
+        let columns = self.query(inner);
+        self.view_marks = outer;
+        columns
+    }
+
+    fn expr(&mut self, expr: &mut Expr) -> Collation {
+        let inputs = self.inputs(expr);
+        if let ExprKind::Func(call) = &mut expr.kind
+            && inputs.is_c()
+            && own::uses_collation(call.oid)
+            && call.args.last().is_some_and(|last| last.ty != oid::OID)
+        {
+            call.form = FuncForm::Call;
+            call.args.push(Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
+        }
+        let in_view = self.view_marks.iter().copied().find(|mark| Some(mark & !MARKS) == expr.location);
+        let mark = in_view.or(expr.location).unwrap_or(0) & MARKS;
+        expr.location = expr.location.map(|place| place & !MARKS);
+        match (mark, types::row(expr.ty).map_or(0, |row| row.collation)) {
+            (EXPLICIT_C, _) => Collation::ExplicitC,
+            (EXPLICIT_DEFAULT, _) => Collation::ExplicitDefault,
+            (_, 0) => Collation::Default,
+            (_, of_type) => inputs.max(Collation::implicit(matches!(of_type, C | POSIX))),
+        }
+    }
+
+    /// The common collation of what an expression is computed from.
+    fn inputs(&mut self, expr: &mut Expr) -> Collation {
+        let (mut children, mut is_root) = (Vec::new(), true);
+        expr.each_mut(0, &mut |child, depth| {
+            if depth == 0 && !is_root {
+                children.push(self.expr(child));
+            }
+            !std::mem::take(&mut is_root)
+        });
+        let common = match &mut expr.kind {
+            ExprKind::Var(var) => {
+                let columns = self.levels.iter().rev().nth(var.levels_up).and_then(|level| level.get(var.relation));
+                columns.and_then(|all| all.get(usize::try_from(var.attnum - 1).ok()?)).copied().map(Collation::implicit)
+            }
+            ExprKind::SubLink(link) => self.query(&mut link.query).first().copied().map(Collation::implicit),
+            ExprKind::Case(case) => children.into_iter().skip(usize::from(case.arg.is_some())).max(),
+            ExprKind::Agg(call) => children.into_iter().take(call.direct.len() + call.nargs).max(),
+            _ => children.into_iter().max(),
+        };
+        common.unwrap_or(Collation::Default)
+    }
+}
+
+fn marks_of_view(view: u32, names: &Names) -> Option<Vec<usize>> {
+    let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
+    let mut query = match parse(&definition.text).ok()?.pop()?.node {
+        Node::ViewStmt(create) => create.query?,
+        other => other,
+    };
+    Some(mark(&mut query))
+}

@@ -1,0 +1,84 @@
+//! What a statement knows of the functions and triggers that it runs in.
+//!
+//! Each statement of a VOLATILE function has a snapshot of its own. A STABLE or IMMUTABLE function reads at the snapshot of the
+//! statement that calls it, and may not write (PostgreSQL manual, 38.7).
+
+use std::{
+    any::Any,
+    sync::{Arc, OnceLock},
+};
+
+use rupg_common::{Error, Result, SqlState};
+
+/// The functions and triggers around a statement. The default is the scope of a client's statement.
+#[derive(Clone, Debug, Default)]
+pub struct CallScope {
+    /// `pg_trigger_depth()`
+    pub(crate) depth: i32,
+    /// The transition tables. Only the trigger function's own statements see them.
+    pub(crate) tables: Vec<TransitionTable>,
+    /// A function or a trigger runs, so no procedure can end the transaction.
+    pub(crate) is_atomic: bool,
+    snapshot: SnapshotChoice,
+}
+
+/// The rows of a transition table, whose type only the executor knows.
+pub type TransitionRows = Arc<dyn Any + Send + Sync>;
+
+/// OLD TABLE or NEW TABLE.
+#[derive(Clone, Debug)]
+pub(crate) struct TransitionTable {
+    pub name: String,
+    /// The oid of the table whose columns it has.
+    pub relation: u32,
+    pub rows: TransitionRows,
+}
+
+/// The snapshot that the statements of a function read at.
+#[derive(Clone, Debug, Default)]
+pub enum SnapshotChoice {
+    /// That of the running statement.
+    #[default]
+    Statement,
+    /// A new one for each statement: the function is VOLATILE.
+    Fresh,
+    /// One for all, which the first statement takes: an expression of a VOLATILE function has called a function that is not.
+    Shared(Arc<OnceLock<Box<dyn Any + Send + Sync>>>),
+}
+
+impl CallScope {
+    /// The scope of a client's statement.
+    pub fn top_level() -> &'static CallScope {
+        static TOP: CallScope =
+            CallScope { depth: 0, tables: Vec::new(), is_atomic: false, snapshot: SnapshotChoice::Statement };
+        &TOP
+    }
+
+    /// The scope of the expressions of a statement that a function in this scope runs.
+    pub fn of_statement(&self) -> Self {
+        CallScope { snapshot: SnapshotChoice::Statement, ..self.clone() }
+    }
+
+    /// The scope of a function's body.
+    pub(crate) fn of_function(&self, is_volatile: bool, may_commit: bool) -> Self {
+        let snapshot = match &self.snapshot {
+            _ if is_volatile => SnapshotChoice::Fresh,
+            SnapshotChoice::Fresh => SnapshotChoice::Shared(Arc::default()),
+            callers => callers.clone(),
+        };
+        CallScope { depth: self.depth, tables: Vec::new(), is_atomic: self.is_atomic || !may_commit, snapshot }
+    }
+
+    /// The snapshot that a statement must read at.
+    pub fn snapshot(&self) -> &SnapshotChoice {
+        &self.snapshot
+    }
+
+    /// 0A000 in the body of a function that is not VOLATILE. `command` names a statement that writes or locks.
+    pub(crate) fn check_writes(&self, command: &str) -> Result<()> {
+        if matches!(self.snapshot, SnapshotChoice::Fresh) {
+            return Ok(());
+        }
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{command} is not allowed in a non-volatile function")))
+    }
+}

@@ -1,0 +1,250 @@
+//! `json_populate_record`, `json_to_record` and their kin: rows of JSON objects (PostgreSQL's manual, 9.16).
+//!
+//! A column takes the value under its name: an object for a composite type, an array for an array type, and the text of any other
+//! value through the type's input function.
+
+use rupg_analyze::{Env, row_type_fields};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::{Call, Session, type_error};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
+
+use crate::compat::column_definitions::{self, Field};
+
+/// What one of the functions takes and gives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Form {
+    /// `pg_proc.oid`.
+    pub oid: u32,
+    name: &'static str,
+    /// The first argument is a row that the objects fill.
+    has_base: bool,
+    /// An array of objects.
+    set: bool,
+}
+
+const fn form(oid: u32, name: &'static str, has_base: bool, set: bool) -> Form {
+    Form { oid, name, has_base, set }
+}
+
+pub(crate) const FORMS: [Form; 8] = [
+    form(3960, "json_populate_record", true, false),
+    form(3961, "json_populate_recordset", true, true),
+    form(3204, "json_to_record", false, false),
+    form(3205, "json_to_recordset", false, true),
+    form(3209, "jsonb_populate_record", true, false),
+    form(3475, "jsonb_populate_recordset", true, true),
+    form(3490, "jsonb_to_record", false, false),
+    form(3491, "jsonb_to_recordset", false, true),
+];
+
+/// The rows that a call gives.
+pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
+    let at = usize::from(form.has_base);
+    let base = arguments.first().filter(|_| form.has_base);
+    let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
+    let said = column_definitions::of_call(form.oid, arguments);
+    // rupg takes what such a function gives for the one column that there is.
+    let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
+    let fields = match (row_type_fields(env, call.ret), base, said) {
+        (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
+        (None, Some(base), said) => {
+            let fields = of_record(base);
+            said.map_or(Ok(()), |said| column_definitions::check(&base.types, &said))?;
+            fields
+        }
+        (None, None, Some(said)) => said,
+        (None, None, None) => return Err(no_columns(form)),
+    };
+    let Some(Value::Text(json)) = arguments.get(at) else {
+        let kept = base.map_or(Value::Null, |base| Value::Record(Box::new(base.clone())));
+        return Ok(if form.set { Vec::new() } else { vec![kept] });
+    };
+    let tree = JsonTree::parse(json).map_err(type_error)?;
+    let filling = Filling { tree: &tree, session: call.session, env };
+    if !form.set {
+        let row = filling.composite(0, (call.ret, &fields), base)?;
+        return Ok(match row {
+            Value::Record(row) if bare => row.values,
+            row => vec![row],
+        });
+    }
+    let wrong = |what: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, what);
+    let JsonItem::Array(items) = tree.item(0) else {
+        let kind = if matches!(tree.item(0), JsonItem::Object(_)) { "an object" } else { "a scalar" };
+        return Err(wrong(format!("cannot call {} on {kind}", form.name)));
+    };
+    let row = |at: &usize| match tree.item(*at) {
+        JsonItem::Object(_) => filling.composite(*at, (call.ret, &fields), base),
+        _ => Err(wrong(format!("argument of {} must be an array of objects", form.name))),
+    };
+    items.iter().map(row).collect()
+}
+
+fn of_record(record: &Record) -> Vec<Field> {
+    let name = |at: usize| record.names.as_ref().and_then(|names| names.get(at).cloned());
+    let field = |(at, oid): (usize, &u32)| Field {
+        name: name(at).unwrap_or_else(|| format!("f{}", at + 1)),
+        oid: *oid,
+        type_mod: -1,
+    };
+    record.types.iter().enumerate().map(field).collect()
+}
+
+fn no_columns(form: Form) -> Error {
+    let message = format!("could not determine row type for result of {}", form.name);
+    let call = "call the function in the FROM clause using a column definition list.";
+    let hint = if form.has_base {
+        format!("Provide a non-null record argument, or {call}")
+    } else {
+        format!("C{}", &call[1..])
+    };
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
+}
+
+/// Makes values of the nodes of one JSON value.
+struct Filling<'a> {
+    tree: &'a JsonTree<'a>,
+    session: &'a dyn Session,
+    env: &'a dyn Env,
+}
+
+/// Where an array stands that is being read.
+struct Elements<'a> {
+    /// The column's name, for hints.
+    key: &'a str,
+    oid: u32,
+    type_mod: i32,
+    /// How many dimensions there are, once the first element that is no array was seen.
+    depth: Option<usize>,
+    /// The length of each dimension, once known, and how far it is read.
+    lengths: Vec<Option<i32>>,
+    read: Vec<i32>,
+    values: Vec<Option<Value>>,
+}
+
+impl Filling<'_> {
+    /// A row of the object at a node; of a named type, or of `record`.
+    fn composite(&self, at: usize, (row, fields): (u32, &[Field]), base: Option<&Record>) -> Result<Value> {
+        let JsonItem::Object(members) = self.tree.item(at) else {
+            let kind = if matches!(self.tree.item(at), JsonItem::Array(_)) { "an array" } else { "a scalar" };
+            let message = format!("cannot call populate_composite on {kind}");
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        };
+        let mut record = Record {
+            types: fields.iter().map(|field| field.oid).collect(),
+            values: Vec::with_capacity(fields.len()),
+            names: (row == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect()),
+        };
+        for (number, field) in fields.iter().enumerate() {
+            // Of several members of one name the last counts.
+            let found = members.iter().rev().find(|(key, _)| *key == field.name).map(|(_, at)| *at);
+            let before = base.and_then(|base| base.values.get(number));
+            record.values.push(match (found, before) {
+                (None, Some(before)) => before.clone(),
+                _ => self.value(found, field, before)?,
+            });
+        }
+        self.checked(row, Value::Record(Box::new(record)))
+    }
+
+    /// 23514 and 23502 for a value that a domain does not allow.
+    fn checked(&self, of: u32, value: Value) -> Result<Value> {
+        match self.session.input_checks(of, &value)? {
+            Some(error) => Err(error),
+            None => Ok(value),
+        }
+    }
+
+    /// The value of a column, of the node under its name.
+    fn value(&self, found: Option<usize>, field: &Field, before: Option<&Value>) -> Result<Value> {
+        let Field { name, oid: of, type_mod } = field;
+        let row = builtin::type_by_oid(*of);
+        if let Some(domain) = row.filter(|row| row.kind == b'd') {
+            let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
+            let base = Field { name: name.clone(), oid: domain.base, type_mod };
+            return self.checked(*of, self.value(found, &base, before)?);
+        }
+        let Some(at) = found.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
+            return Ok(Value::Null);
+        };
+        let is_string = matches!(self.tree.item(at), JsonItem::String(_));
+        let element = row.filter(|row| row.category == b'A' && row.elem != 0).map(|row| row.elem);
+        match (element, row_type_fields(self.env, *of)) {
+            (Some(element), _) if !is_string => self.array(at, (name, element, *type_mod)),
+            (_, Some(fields)) if !is_string => {
+                let field = |(name, oid, type_mod)| Field { name, oid, type_mod };
+                let fields: Vec<Field> = fields.into_iter().map(field).collect();
+                let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
+                self.composite(at, (*of, &fields), before)
+            }
+            _ => self.checked(*of, self.scalar(at, *of, *type_mod)?),
+        }
+    }
+
+    fn scalar(&self, at: usize, of: u32, type_mod: i32) -> Result<Value> {
+        let text = match self.tree.item(at) {
+            JsonItem::String(text) if !matches!(of, oid::JSON | oid::JSONB) => text,
+            _ => self.tree.text(at),
+        };
+        crate::extensions::base_type::forms::input(of, text, type_mod, self.session)
+    }
+
+    fn array(&self, at: usize, (key, oid, type_mod): (&str, u32, i32)) -> Result<Value> {
+        let mut elements =
+            Elements { key, oid, type_mod, depth: None, lengths: Vec::new(), read: Vec::new(), values: Vec::new() };
+        self.elements(at, 1, &mut elements)?;
+        let lengths: Vec<i32> = elements.lengths.iter().map(|length| length.unwrap_or_default()).collect();
+        if lengths.contains(&0) {
+            return Ok(Value::Array(Box::new(Array::empty())));
+        }
+        let dims = lengths.into_iter().map(|len| ArrayDim { len, lower: 1 }).collect();
+        Ok(Value::Array(Box::new(Array { dims, values: elements.values })))
+    }
+
+    /// Reads the array at a node, which is in dimension `level` from 1.
+    fn elements(&self, at: usize, level: usize, elements: &mut Elements<'_>) -> Result<()> {
+        let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected(level - 1)) };
+        if elements.read.len() < level {
+            elements.read.push(0);
+            elements.lengths.push(None);
+        }
+        let is_array = |at: &usize| matches!(self.tree.item(*at), JsonItem::Array(_));
+        if elements.depth.is_none() && !items.first().is_some_and(is_array) {
+            elements.depth = Some(level);
+        }
+        for item in items {
+            if elements.depth == Some(level) {
+                let field = Field { name: elements.key.to_owned(), oid: elements.oid, type_mod: elements.type_mod };
+                let value = self.value(Some(*item), &field, None)?;
+                elements.values.push((!value.is_null()).then_some(value));
+            } else {
+                self.elements(*item, level + 1, elements)?;
+            }
+            elements.read[level - 1] += 1;
+        }
+        let read = std::mem::take(&mut elements.read[level - 1]);
+        match elements.lengths[level - 1] {
+            Some(length) if length != read => {
+                Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
+                    .with_detail("Multidimensional arrays must have sub-arrays with matching dimensions."))
+            }
+            _ => {
+                elements.lengths[level - 1] = Some(read);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Elements<'_> {
+    /// There is something else than an array in that dimension.
+    fn expected(&self, level: usize) -> Error {
+        let places: String = self.read[..level].iter().map(|place| format!("[{place}]")).collect();
+        let hint = match level {
+            0 => format!("See the value of key \"{}\".", self.key),
+            _ => format!("See the array element {places} of key \"{}\".", self.key),
+        };
+        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "expected JSON array").with_hint(hint)
+    }
+}

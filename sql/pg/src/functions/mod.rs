@@ -1,0 +1,14 @@
+//! The built-in functions that FlareDB computes itself, and what functions ask of the session.
+
+pub(crate) mod c_collation;
+pub mod call_scope;
+pub mod check_table;
+pub mod host;
+pub mod interrupt;
+pub(crate) mod json_rows;
+pub mod operators;
+pub mod own;
+pub mod partition_tree;
+pub(crate) mod sizes;
+pub(crate) mod standard;
+pub(crate) mod trigger_functions;

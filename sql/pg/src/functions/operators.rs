@@ -1,0 +1,280 @@
+//! What a planner may know of built-in operators: their B-tree strategies and families (manual, 38.16), and when two expressions are the same.
+
+use std::{cmp::Ordering, collections::BTreeMap, mem::discriminant, sync::LazyLock};
+
+use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, RowCompareKind};
+use rupg_pgcatalog::builtin::{self, OperatorRow};
+use rupg_types::{Interval, RegKind, Value, oid};
+
+use crate::{extensions::base_type, functions::own};
+
+/// `pg_am.oid` of B-trees.
+const BTREE: u32 = 403;
+
+/// How an operator compares its left operand with its right one, in the default order of their types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strategy {
+    /// `<`
+    Less,
+    /// `<=`
+    LessOrEqual,
+    /// `=`
+    Equal,
+    /// `>=`
+    GreaterOrEqual,
+    /// `>`
+    Greater,
+    /// `<>`
+    NotEqual,
+}
+
+impl Strategy {
+    /// The strategy for swapped operands.
+    pub fn commuted(self) -> Self {
+        match self {
+            Strategy::Less => Strategy::Greater,
+            Strategy::LessOrEqual => Strategy::GreaterOrEqual,
+            Strategy::GreaterOrEqual => Strategy::LessOrEqual,
+            Strategy::Greater => Strategy::Less,
+            symmetric => symmetric,
+        }
+    }
+
+    /// The operator is true of operands that compare so.
+    pub fn accepts(self, order: Ordering) -> bool {
+        match self {
+            Strategy::Less => order.is_lt(),
+            Strategy::LessOrEqual => order.is_le(),
+            Strategy::Equal => order.is_eq(),
+            Strategy::GreaterOrEqual => order.is_ge(),
+            Strategy::Greater => order.is_gt(),
+            Strategy::NotEqual => order.is_ne(),
+        }
+    }
+
+    /// The left operand is not less than the right one.
+    pub fn is_lower_bound(self) -> bool {
+        !self.accepts(Ordering::Less)
+    }
+
+    /// The left operand is not greater than the right one.
+    pub fn is_upper_bound(self) -> bool {
+        !self.accepts(Ordering::Greater)
+    }
+
+    /// The operands may be equal.
+    pub fn is_inclusive(self) -> bool {
+        self.accepts(Ordering::Equal)
+    }
+}
+
+/// A built-in operator with two operands. It is NULL where one of them is.
+#[derive(Clone, Copy, Debug)]
+pub struct Operator {
+    row: &'static OperatorRow,
+    /// Its B-tree operator family, or 0.
+    family: u32,
+    /// `None` for an operator that compares by no default order.
+    pub strategy: Option<Strategy>,
+}
+
+static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
+    let defaults = builtin::opclasses().iter().filter(|class| class.method == BTREE && class.default);
+    let members = defaults.flat_map(|class| builtin::amops_of_family(class.family));
+    let families: BTreeMap<u32, u32> = members.map(|member| (member.operator, member.family)).collect();
+    let operator = |row: &'static OperatorRow| {
+        let family = families.get(if row.name == "<>" { &row.negator } else { &row.oid }).copied();
+        let strategy = family.and(match row.name {
+            "<" => Some(Strategy::Less),
+            "<=" => Some(Strategy::LessOrEqual),
+            "=" => Some(Strategy::Equal),
+            ">=" => Some(Strategy::GreaterOrEqual),
+            ">" => Some(Strategy::Greater),
+            "<>" => Some(Strategy::NotEqual),
+            _ => None,
+        });
+        (row.code, Operator { row, family: family.unwrap_or(0), strategy })
+    };
+    let is_strict = |row: &&OperatorRow| row.left != 0 && builtin::proc_by_oid(row.code).is_some_and(|own| own.strict);
+    // Of two operators with one function the first wins: the second is a deprecated spelling.
+    builtin::operators().iter().rev().filter(is_strict).map(operator).collect()
+});
+
+impl Operator {
+    /// The operator that calls this function.
+    pub fn of_function(function: u32) -> Option<Operator> {
+        BY_FUNCTION.get(&own::original(function)).copied()
+    }
+
+    /// The operator that an expression calls, and its operands.
+    pub fn of_call(expr: &Expr) -> Option<(Operator, &Expr, &Expr)> {
+        let ExprKind::Func(call) = &expr.kind else { return None };
+        // A third argument is the collation.
+        let [left, right, ..] = &call.args[..] else { return None };
+        Some((Operator::of_function(call.oid)?, left, right))
+    }
+
+    /// `pg_operator.oprname`.
+    pub fn name(self) -> &'static str {
+        self.row.name
+    }
+
+    /// The operator for swapped operands.
+    pub fn commuted(self) -> Option<Operator> {
+        Operator::of_function(builtin::operator_by_oid(self.row.commutator)?.code)
+    }
+
+    /// The [`order_class`] in which it takes a left and a right operand of these types.
+    pub fn classes(self, left: u32, right: u32) -> (u32, u32) {
+        let class = |declared, actual| order_class(if is_pseudo_type(declared) { actual } else { declared });
+        (class(self.row.left, left), class(self.row.right, right))
+    }
+
+    /// `left = right` by the equality of this operator's family.
+    pub fn equality(self, left: &Expr, right: &Expr) -> Option<Expr> {
+        const EQUAL: i16 = 3;
+        let [from, to] = [left, right].map(|operand| rupg_func::base_type(operand.ty));
+        let row = match is_pseudo_type(self.row.left) {
+            true => Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?,
+            false => builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?,
+        };
+        Some(call(row.code, FuncForm::Operator(row.oid), vec![left.clone(), right.clone()], oid::BOOL))
+    }
+}
+
+fn is_pseudo_type(of: u32) -> bool {
+    builtin::type_by_oid(of).is_some_and(|row| row.kind == b'p')
+}
+
+fn call(oid: u32, form: FuncForm, args: Vec<Expr>, gives: u32) -> Expr {
+    Expr::new(ExprKind::Func(Func { oid, args, form, variadic: false, retset: false }), gives)
+}
+
+/// The strategy of a comparison of two rows, and the comparisons of their fields.
+pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
+    let ExprKind::RowCompare(rows) = &expr.kind else { return None };
+    let strategy = match rows.kind {
+        RowCompareKind::Less => Strategy::Less,
+        RowCompareKind::LessEqual => Strategy::LessOrEqual,
+        RowCompareKind::GreaterEqual => Strategy::GreaterOrEqual,
+        RowCompareKind::Greater => Strategy::Greater,
+    };
+    Some((strategy, &rows.ops))
+}
+
+/// The type that stands for all types whose values have one order with those of this type, whatever the session's settings are.
+pub fn order_class(of: u32) -> u32 {
+    if let Some((extension_type, _)) = base_type::below(of) {
+        return extension_type;
+    }
+    match rupg_func::base_type(of) {
+        oid::INT2 | oid::INT4 => oid::INT8,
+        oid::FLOAT4 => oid::FLOAT8,
+        oid::VARCHAR | oid::NAME => oid::TEXT,
+        oid::CIDR => oid::INET,
+        base if RegKind::from_oid(base).is_some() => oid::OID,
+        base => base,
+    }
+}
+
+/// The type of an array's elements; 0 for another type.
+pub fn element_type(array: u32) -> u32 {
+    rupg_analyze::types::element(rupg_func::base_type(array))
+}
+
+/// IS NULL of a value of this type asks about its fields.
+pub fn is_row_type(of: u32) -> bool {
+    let base = rupg_func::base_type(of);
+    base == oid::RECORD || builtin::type_by_oid(base).is_none_or(|row| row.kind == b'c')
+}
+
+/// `pg_proc.proleakproof`: the function tells nothing of its arguments but by its result.
+pub fn is_leakproof(function: u32) -> bool {
+    builtin::proc_by_oid(function).is_some_and(|row| row.leakproof)
+}
+
+/// Compares two values of an [`order_class`]. `None` for NULL, and for types whose values contain others.
+pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
+    match left {
+        Value::Text(_) if !matches!(class, oid::TEXT | oid::BPCHAR) => None,
+        Value::Bytea(_) if class != oid::BYTEA => None,
+        Value::Array(_) | Value::Record(_) => None,
+        _ => rupg_func::compare(class, left, class, right).ok(),
+    }
+}
+
+/// A bound of the type `to` for a comparison with `value`, where these are two of date, timestamp and timestamptz.
+/// The bound is inclusive, and may admit more than the comparison does. Its computation fails with 22008 near the end of time.
+pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
+    const TIMESTAMPTZ_MI_INTERVAL: u32 = 1190;
+    const TIMESTAMP_PL_INTERVAL: u32 = 2032;
+    const TIMESTAMP_SMALLER: u32 = 2035;
+    let from = order_class(value.ty);
+    let is_datetime = |of| matches!(of, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
+    let function = builtin::cast(from, to).filter(|_| from != to && is_datetime(from) && is_datetime(to))?.func;
+    let cast = |value| call(function, FuncForm::ExplicitCast, vec![value], to);
+    if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
+        return Some(cast(value.clone()));
+    }
+    // A skipped local time is read with the offset from before the change of the clocks, a repeated one with that from after it.
+    let by_offsets_around = [1, -1].map(|days: i64| {
+        let shift = Value::Interval(Interval { time: days * 86_400_000_000, day: 0, month: 0 });
+        let shift = Expr::new(ExprKind::Const(shift), oid::INTERVAL);
+        let shifted = cast(call(TIMESTAMPTZ_MI_INTERVAL, FuncForm::Call, vec![value.clone(), shift.clone()], from));
+        call(TIMESTAMP_PL_INTERVAL, FuncForm::Call, vec![shifted, shift], to)
+    });
+    Some(call(TIMESTAMP_SMALLER, FuncForm::Call, by_offsets_around.into(), to))
+}
+
+/// `left(text, count)`.
+pub fn first_characters(text: Expr, count: usize) -> Expr {
+    const LEFT: u32 = 3060;
+    let count = Expr::new(ExprKind::Const(Value::Int4(count.try_into().unwrap_or(i32::MAX))), oid::INT4);
+    call(LEFT, FuncForm::Call, vec![text, count], oid::TEXT)
+}
+
+/// The type is a text that ignores case. Keys hold its values in lower case.
+pub fn ignores_case(of: u32) -> bool {
+    base_type::below(of).is_some_and(|(_, known)| known.is_text)
+}
+
+/// The argument, where an expression gives the lower case by which a type that [`ignores_case`] is compared.
+pub fn case_folded(expr: &Expr) -> Option<&Expr> {
+    base_type::keyed(expr).filter(|argument| ignores_case(argument.ty))
+}
+
+/// The expression below the casts that change no value.
+pub fn without_relabeling(mut expr: &Expr) -> &Expr {
+    while let ExprKind::Relabel(inner, _) = &expr.kind {
+        expr = inner;
+    }
+    expr
+}
+
+/// The expressions compute the same value, however they were written.
+pub fn is_same(left: &Expr, right: &Expr) -> bool {
+    let (left, right) = (without_relabeling(left), without_relabeling(right));
+    match (&left.kind, &right.kind) {
+        (ExprKind::Var(left), ExprKind::Var(right)) => left == right,
+        (ExprKind::Func(left), ExprKind::Func(right)) if left.oid != right.oid => false,
+        _ => discriminant(&left.kind) == discriminant(&right.kind) && canonical(left) == canonical(right),
+    }
+}
+
+fn canonical(expr: &Expr) -> Expr {
+    let mut expr = expr.clone();
+    expr.each_mut(0, &mut |expr, _| {
+        while let ExprKind::Relabel(inner, _) = &expr.kind {
+            *expr = Expr { ty: expr.ty, ..Expr::clone(inner) };
+        }
+        expr.location = None;
+        match &mut expr.kind {
+            ExprKind::Var(_) | ExprKind::Const(_) => expr.typmod = -1,
+            ExprKind::Func(call) => call.form = FuncForm::Call,
+            ExprKind::CoerceViaIo(_, form) | ExprKind::ArrayCoerce { form, .. } => *form = CastForm::Implicit,
+            _ => {}
+        }
+        false
+    });
+    expr
+}

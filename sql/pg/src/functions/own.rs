@@ -1,0 +1,601 @@
+//! Functions that FlareDB answers itself: where the crates behind the door differ from PostgreSQL 15 with its collation, and those
+//! that do more than compute.
+//!
+//! A call of PostgreSQL's function becomes a call of ours, which stands in `pg_proc` under an oid of its own and is run by `call`. A
+//! new one is one line of `FUNCTIONS`.
+
+use std::{borrow::Cow, sync::Once};
+
+use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{
+    Array, Value,
+    oid::{BOOL, BPCHAR, OID, RECORD, TEXT, TEXT_ARRAY, VARCHAR},
+};
+
+use crate::{
+    Host, Names, SqlState,
+    catalog::regression,
+    compat::{column_definitions, fifteen, nested_domains, text_search},
+    extensions,
+    functions::{
+        c_collation, check_table, json_rows,
+        json_rows::{FORMS, Form},
+        partition_tree, sizes, standard,
+    },
+    oids::OWN_FUNCTIONS,
+    parse::{json_subscripts, number_syntax, regex_locale, walk},
+};
+
+/// The schema of those that rupg does not have; functions look there before `pg_catalog`.
+pub(crate) const NAMESPACE: u32 = 3_050_000_000;
+/// `pg_language.oid` of the language whose functions rupg hands to its session.
+const HANDED_OUT: u32 = 13708;
+
+/// What runs a function.
+#[derive(Clone, Copy)]
+enum Run {
+    /// Text to text.
+    Text(fn(&str) -> String),
+    /// Through the session.
+    Session(fn(&[Value], &Around<'_>) -> Result<Value>),
+    /// Through the session, to any number of values.
+    SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
+    /// To any number of values.
+    Set(fn(&[Value]) -> Result<Vec<Value>>),
+    /// What PostgreSQL 15 gives where newer versions give something else; `None`: they do not differ.
+    Fifteen(fn(&[Value]) -> Result<Option<Value>>),
+    /// The value of newer versions, changed to that of PostgreSQL 15.
+    Amended(fn(Value) -> Value),
+    /// With its texts in lower case. The crates behind the door fold ASCII letters only.
+    Caseless,
+    /// Unchanged, but for the pattern: see [`regex_locale`].
+    Regex,
+    /// With folded texts: see [`text_search`].
+    TextSearch,
+    /// By [`text_search::tokens`].
+    TextTokens,
+    /// By [`match_array`].
+    MatchArray,
+    /// From the values, their types and the settings.
+    Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
+    /// An aggregate of two variables, or a function of its state.
+    Regression,
+    /// Rows of JSON.
+    JsonRows(Form),
+    /// Unchanged, once there is room for its result.
+    Sized(sizes::Estimate),
+}
+
+/// `current_setting(text)` and `current_setting(text, boolean)`.
+const CURRENT_SETTING: [u32; 2] = [2077, 3294];
+/// `current_schema()`.
+const CURRENT_SCHEMA: u32 = 1402;
+/// `int4in`. Its replacement reads the other types of numbers too.
+const NUMBER_INPUT: u32 = 42;
+/// `substring(text, text, text)`, and the two functions of its body.
+const SUBSTRING_SIMILAR: u32 = 2074;
+const SUBSTRING_REGEX: u32 = 2073;
+const SIMILAR_TO_ESCAPE: u32 = 1986;
+/// `unnest(anyarray)`.
+pub(crate) const UNNEST: u32 = 2331;
+
+/// `pg_proc.oid` of the function that is replaced, and what runs instead.
+const FUNCTIONS: &[(u32, Run)] = &[
+    (3943, Run::Amended(without_maintain)),
+    (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
+    (MATCH_ARRAY, Run::MatchArray),
+    (3715, Run::TextTokens),
+    (3716, Run::TextTokens),
+    (NUMBER_INPUT, Run::Called(fifteen::number_input)),
+    (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
+    (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
+    // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
+    (1181, Run::Called(|_, _| Ok(Value::Int4(0)))),
+    (CURRENT_SCHEMA, Run::Called(|call, _| Ok(current_schema(call.session)))),
+    (1403, Run::Called(current_schemas)),
+    (5028, Run::Called(in_hash_partition)),
+    (320, Run::Fifteen(fifteen::width_bucket)),
+    (2170, Run::Fifteen(fifteen::width_bucket)),
+    (1738, Run::Fifteen(fifteen::power)),
+    (1739, Run::Fifteen(fifteen::power)),
+    (2169, Run::Fifteen(fifteen::power)),
+    (3556, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "boolean"))),
+    (3449, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "numeric"))),
+    (3450, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "smallint"))),
+    (3451, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "integer"))),
+    (3452, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "bigint"))),
+    (3453, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "real"))),
+    (2580, Run::Fifteen(|arguments| fifteen::check_json_null(arguments, "double precision"))),
+    (1172, Run::Fifteen(|arguments| fifteen::interval_field(arguments, false))),
+    (6204, Run::Fifteen(|arguments| fifteen::interval_field(arguments, true))),
+    (1188, Run::Fifteen(fifteen::check_finite)),
+    (2031, Run::Fifteen(fifteen::check_finite)),
+    (1618, Run::Fifteen(fifteen::check_finite)),
+    (1624, Run::Fifteen(fifteen::check_finite)),
+    (3082, Run::Set(|_| Ok(extensions::available()))),
+    (nested_domains::CHECK_FUNCTION, Run::Called(nested_domains::check)),
+    (check_table::OID, Run::SessionSet(check_table::faults)),
+    (3423, Run::SessionSet(partition_tree::tree)),
+    (3424, Run::SessionSet(partition_tree::root)),
+    (3425, Run::SessionSet(partition_tree::ancestors)),
+    (UNNEST, Run::Set(elements)),
+    (LOWER, Run::Text(|text| text.chars().map(text_search::lower).collect())),
+    (871, Run::Text(|text| text.chars().map(upper).collect())),
+    (872, Run::Text(capitalized)),
+    (
+        1574,
+        Run::Session(|arguments, sequence| sequence.of(arguments, |host, schema, name| host.next_value(schema, name))),
+    ),
+    (
+        1575,
+        Run::Session(|arguments, sequence| {
+            sequence.of(arguments, |host, schema, name| host.current_value(Some((schema, name))))
+        }),
+    ),
+    (2559, Run::Session(|_, sequence| sequence.host.current_value(None).map(Value::Int8))),
+    (1576, Run::Session(|arguments, sequence| set_value(arguments, true, sequence))),
+    (
+        1765,
+        Run::Session(|arguments, sequence| {
+            set_value(arguments, arguments.get(2) == Some(&Value::Bool(true)), sequence)
+        }),
+    ),
+];
+
+/// rupg holds a large value so many times before it can be interrupted.
+const COPIES: f64 = 3.0;
+
+/// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
+const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
+/// The number of [`match_array`]. PostgreSQL has no function with this oid.
+const MATCH_ARRAY: u32 = 9989;
+/// `lower(text)`.
+const LOWER: u32 = 870;
+
+/// What runs in place of PostgreSQL's function with this oid.
+fn replacement(function: u32) -> Option<Run> {
+    let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
+    own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
+        .or_else(|| ILIKE.contains(&function).then_some(Run::Caseless))
+        .or_else(|| {
+            (regression::AGGREGATES.contains(&function) || regression::has_state(function)).then_some(Run::Regression)
+        })
+        .or_else(|| sizes::estimate(function).map(Run::Sized))
+        .or_else(|| (regex_locale::takes_pattern(function) || regex_locale::takes_path(function)).then_some(Run::Regex))
+        .or_else(|| text_search::input_of(function).map(|_| Run::TextSearch))
+}
+
+/// The function is a replacement whose result depends on the collation of its arguments.
+pub(crate) fn uses_collation(function: u32) -> bool {
+    let oid = original(function);
+    is_own(function)
+        && (oid == MATCH_ARRAY
+            || regex_locale::takes_pattern(oid)
+            || matches!(replacement(oid), Some(Run::Text(_) | Run::Caseless)))
+}
+
+/// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
+pub const SESSIONS: &[&str] = &[
+    "col_description",
+    "current_query",
+    "current_setting",
+    "format_type",
+    "has_*",
+    "obj_description",
+    "pg_advisory_*",
+    "pg_cancel_backend",
+    "pg_collation_is_visible",
+    "pg_column_is_updatable",
+    "pg_conf_load_time",
+    "pg_conversion_is_visible",
+    "pg_current_snapshot",
+    "pg_current_xact_id",
+    "pg_database_size",
+    "pg_describe_object",
+    "pg_encoding_to_char",
+    "pg_export_snapshot",
+    "pg_function_is_visible",
+    "pg_get_constraintdef",
+    "pg_get_expr",
+    "pg_get_function*",
+    "pg_get_indexdef",
+    "pg_get_partition_constraintdef",
+    "pg_get_partkeydef",
+    "pg_get_ruledef",
+    "pg_get_serial_sequence",
+    "pg_get_triggerdef",
+    "pg_get_userbyid",
+    "pg_get_viewdef",
+    "pg_has_role",
+    "pg_indexes_size",
+    "pg_is_in_recovery",
+    "pg_is_other_temp_schema",
+    "pg_my_temp_schema",
+    "pg_notify",
+    "pg_opclass_is_visible",
+    "pg_postmaster_start_time",
+    "pg_relation_*",
+    "pg_sequence_last_value",
+    "pg_sleep*",
+    "pg_stat_get_*",
+    "pg_stat_reset",
+    "pg_stat_statements_reset",
+    "pg_table_*",
+    "pg_tablespace_*",
+    "pg_terminate_backend",
+    "pg_total_relation_size",
+    "pg_try_advisory_*",
+    "pg_type_is_visible",
+    "row_security_active",
+    "set_config",
+    "shobj_description",
+    "txid_current",
+    "txid_current_snapshot",
+];
+
+/// The session answers functions of this name.
+pub fn is_sessions(name: &str) -> bool {
+    SESSIONS.iter().any(|known| match known.strip_suffix('*') {
+        Some(begin) => name.starts_with(begin),
+        None => name == *known,
+    })
+}
+
+fn asks_session(row: &ProcRow) -> bool {
+    row.kind == b'f' && !row.retset && is_sessions(row.name)
+}
+
+/// FlareDB runs a function of its own in the place of this one.
+pub(crate) fn is_replaced(function: u32) -> bool {
+    function < FIRST_NORMAL_OID
+        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
+}
+
+/// Puts them into `pg_proc`, once in the process.
+pub(crate) fn register() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_calls);
+        let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
+        for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
+            // A call by name means PostgreSQL's, where rupg has it; otherwise this one.
+            let is_known = rupg_func::kernel(row.oid).is_some()
+                || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Regex | Run::Regression));
+            // PL/pgSQL folds constants before `put_in` runs, so it must find the functions with other results by name.
+            let differs =
+                matches!(replacement(row.oid), Some(Run::Text(_) | Run::TextSearch | Run::Fifteen(_) | Run::Regex))
+                    || regex_locale::takes_pattern(row.oid);
+            let (name, namespace) =
+                if is_known && (!differs || row.retset) { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            builtin::add_system_proc(ProcRow {
+                oid: row.oid + OWN_FUNCTIONS,
+                lang: HANDED_OUT,
+                name,
+                namespace,
+                ..*row
+            });
+        }
+        standard::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(ProcRow {
+            oid: OWN_FUNCTIONS + MATCH_ARRAY,
+            name: "",
+            nargs: 4,
+            argtypes: &[TEXT, TEXT_ARRAY, OID, BOOL],
+            rettype: BOOL,
+            ..json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT)
+        });
+    });
+}
+
+/// Has a query call them.
+pub(crate) fn put_in(query: &mut Query) {
+    query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
+    // Under a LIMIT rupg's own series stops early, which a function that is handed out cannot.
+    walk::visit_mut(query, &mut |query| {
+        sizes::each_limited(query, false, &mut |expr| {
+            expr.each_mut(0, &mut |expr, depth| {
+                if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
+                    && sizes::is_series(original(call.oid))
+                {
+                    call.oid = original(call.oid);
+                }
+                false
+            });
+        });
+    });
+}
+
+/// Has an expression call them.
+pub(crate) fn replace_calls(expr: &mut Expr) {
+    expr.each_mut(0, &mut |expr, _| {
+        // In FROM rupg makes columns of the rows that handed out functions give, and only of those.
+        let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
+        if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
+            expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
+        }
+        if let ExprKind::CoerceViaIo(value, _) = &expr.kind
+            && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
+            && number_syntax::may_contain_numbers(expr.ty)
+        {
+            expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
+        }
+        // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
+        if let ExprKind::Func(call) = &mut expr.kind
+            && call.oid == SUBSTRING_SIMILAR
+        {
+            let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
+            *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
+        }
+        let function = match &mut expr.kind {
+            ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
+            // rupg does not tell a handed out function that VARIADIC was said.
+            ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
+            ExprKind::Func(call) => &mut call.oid,
+            ExprKind::Agg(call) => &mut call.oid,
+            ExprKind::Window(call) => &mut call.oid,
+            // In ANY and ALL rupg calls only its own functions.
+            ExprKind::ScalarArrayOp { func, args, any }
+                if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
+            {
+                let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
+                args.extend(constants.map(|(value, of)| Expr::new(ExprKind::Const(value), of)));
+                expr.kind = ExprKind::Func(plain_call(OWN_FUNCTIONS + MATCH_ARRAY, std::mem::take(args)));
+                return false;
+            }
+            _ => return false,
+        };
+        if is_replaced(*function) {
+            *function += OWN_FUNCTIONS;
+        }
+        false
+    });
+}
+
+/// A call of a function that gives one value.
+pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
+    Func { oid, args, form: FuncForm::Call, variadic: false, retset: false }
+}
+
+/// The function reads a column definition list from its arguments.
+pub(crate) fn takes_column_list(function: u32) -> bool {
+    let function = original(function);
+    function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
+}
+
+/// The function is one of them.
+pub(crate) fn is_own(function: u32) -> bool {
+    (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
+}
+
+/// PostgreSQL's function that one of them stands for; any other function itself.
+pub(crate) fn original(function: u32) -> u32 {
+    if is_own(function) { function - OWN_FUNCTIONS } else { function }
+}
+
+/// The name of an extension's function that the session answers.
+pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
+    let symbol = builtin::proc_by_oid(function).filter(|_| extensions::is_native(function))?.src;
+    SESSIONS.contains(&symbol).then_some(symbol)
+}
+
+/// It is run through the session.
+pub(crate) fn asks(function: u32) -> bool {
+    let run = replacement(original(function));
+    let is_asked =
+        matches!(run, None | Some(Run::Session(_) | Run::SessionSet(_))) && !standard::is_one(original(function));
+    (is_own(function) && is_asked) || of_extension(function).is_some()
+}
+
+/// Runs one of them: its value, or those of a set.
+pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Vec<Value>> {
+    if let Some(values) = standard::call(original(function), call, arguments) {
+        return Ok(values);
+    }
+    let oid = original(function);
+    let (arguments, is_c) = c_collation::of_call(function, arguments);
+    let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
+    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = &*arguments;
+    let kernel = |arguments: &[Value]| {
+        rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
+    };
+    let newer = || kernel(arguments);
+    let unchanged = || match rupg_func::set_kernel(oid) {
+        Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
+        None => newer().map(|value| vec![value]),
+    };
+    let value = match replacement(oid) {
+        Some(Run::Text(_) | Run::Caseless) if is_c => newer()?,
+        Some(Run::MatchArray) => match_array(call, arguments, is_c)?,
+        Some(Run::TextSearch) => text_search::call(oid, call, arguments)?,
+        Some(Run::TextTokens) => return text_search::tokens(oid, call, arguments),
+        Some(Run::Regex) => return unchanged(),
+        Some(Run::Set(run)) => return run(arguments),
+        Some(Run::SessionSet(run)) => return run(arguments, around.host),
+        Some(Run::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
+        Some(Run::Fifteen(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Run::Sized(estimate)) => {
+            around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
+            return unchanged();
+        }
+        Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
+        Some(Run::Amended(amend)) => amend(newer()?),
+        // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
+        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
+        Some(Run::Regression) => regression::call(oid, call, arguments)?,
+        Some(Run::Called(run)) => run(call, arguments)?,
+        _ => value(function, arguments, around)?,
+    };
+    Ok(vec![value])
+}
+
+fn value(function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Value> {
+    let Some(run) = replacement(original(function)) else {
+        let row = builtin::proc_by_oid(function - OWN_FUNCTIONS);
+        let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+        return around.host.call(row.name, row.argtypes, arguments, row.rettype);
+    };
+    match run {
+        Run::Text(text) => match arguments {
+            [Value::Text(argument)] => Ok(Value::Text(text(argument))),
+            _ => Ok(Value::Null),
+        },
+        Run::Session(run) => run(arguments, around),
+        Run::Set(_)
+        | Run::SessionSet(_)
+        | Run::Fifteen(_)
+        | Run::Amended(_)
+        | Run::Caseless
+        | Run::Regex
+        | Run::TextSearch
+        | Run::TextTokens
+        | Run::MatchArray
+        | Run::Sized(_)
+        | Run::Called(_)
+        | Run::Regression
+        | Run::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
+    }
+}
+
+/// `satisfies_hash_partition(parent, modulus, remainder, key …)`.
+fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
+    let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
+        return Ok(Value::Bool(false));
+    };
+    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
+    Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
+}
+
+/// A text with each letter beyond ASCII in lower case, and as many letters as before.
+fn lowered(value: &Value) -> Value {
+    let Value::Text(text) = value else { return value.clone() };
+    Value::Text(
+        text.chars()
+            .filter_map(|letter| if letter.is_ascii() { Some(letter) } else { letter.to_lowercase().next() })
+            .collect(),
+    )
+}
+
+/// The search path without the temporary schema before it.
+fn said_schemas(call: &Call<'_>) -> Vec<String> {
+    call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
+}
+
+/// `current_schema`.
+pub(crate) fn current_schema(session: &dyn rupg_func::Session) -> Value {
+    session.schemas().into_iter().find(|schema| !schema.starts_with("pg_temp_")).map_or(Value::Null, Value::Text)
+}
+
+fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (mut schemas, said) = (call.session.schemas(), said_schemas(call));
+    let implicit = schemas.len() - said.len();
+    if arguments.first() != Some(&Value::Bool(true)) {
+        schemas = said;
+    } else if !schemas.iter().any(|schema| schema == "pg_catalog") {
+        schemas.insert(implicit, "pg_catalog".to_owned());
+    }
+    Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
+}
+
+fn is_custom(arguments: &[Value]) -> bool {
+    arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
+}
+
+/// `acldefault` without the privilege MAINTAIN, which came with PostgreSQL 17.
+fn without_maintain(mut acl: Value) -> Value {
+    if let Value::Array(items) = &mut acl {
+        for item in items.values.iter_mut().flatten() {
+            *item = Value::text(item.as_str().unwrap_or_default().replace("=arwdDxtm/", "=arwdDxt/"));
+        }
+    }
+    acl
+}
+
+/// `unnest` of rows.
+fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
+    let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
+    let list = column_definitions::of_call(UNNEST, arguments);
+    let element = |value: &Option<Value>| {
+        if let (Some(Value::Record(row)), Some(list)) = (value, &list) {
+            column_definitions::check(&row.types, list)?;
+        }
+        Ok(value.clone().unwrap_or(Value::Null))
+    };
+    array.values.iter().map(element).collect()
+}
+
+/// `text op ANY (patterns)` or `ALL`. The arguments are both operands, the operator's function, and true for ANY.
+fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value> {
+    let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
+        return Ok(Value::Null);
+    };
+    let kernel = rupg_func::kernel(*function).ok_or_else(|| Error::internal("an operator has no body"))?;
+    let mut result = Value::Bool(!any);
+    for pattern in &patterns.values {
+        let Some(pattern) = pattern.as_ref().filter(|_| !text.is_null()) else {
+            result = Value::Null;
+            continue;
+        };
+        let mut pair = [text.clone(), pattern.clone()];
+        if ILIKE.contains(function) && !is_c {
+            pair = pair.each_ref().map(lowered);
+        }
+        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        if kernel(call, &pair)? == Value::Bool(*any) {
+            return Ok(Value::Bool(*any));
+        }
+    }
+    Ok(result)
+}
+
+/// `towupper` gives one character: ß stays.
+fn upper(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    match (upper.next(), upper.next()) {
+        (Some(one), None) => one,
+        _ => letter,
+    }
+}
+
+fn capitalized(text: &str) -> String {
+    let mut inside = false;
+    let letter = |letter: char| {
+        let next = if inside { text_search::lower(letter) } else { upper(letter) };
+        inside = letter.is_alphanumeric();
+        next
+    };
+    text.chars().map(letter).collect()
+}
+
+/// What they may ask, beside the session.
+pub(crate) struct Around<'a> {
+    /// For the columns of types.
+    pub env: &'a dyn Env,
+    /// What names mean.
+    pub names: Option<&'a Names>,
+    /// The host of the statement.
+    pub host: &'a dyn Host,
+}
+
+impl Around<'_> {
+    /// Runs something for the sequence that the first argument means.
+    fn of(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
+        let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
+        let found = self.names.and_then(|names| names.relation(*oid));
+        let (schema, name) = found
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")))?;
+        run(self.host, schema, name).map(Value::Int8)
+    }
+}
+
+fn set_value(arguments: &[Value], called: bool, sequence: &Around<'_>) -> Result<Value> {
+    let Some(value) = arguments.get(1).and_then(Value::as_i64) else { return Ok(Value::Null) };
+    sequence.of(arguments, |host, schema, name| host.set_value(schema, name, value, called))
+}

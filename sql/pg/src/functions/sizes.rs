@@ -1,0 +1,152 @@
+//! Sizes of results that may be far larger than their function's arguments.
+//!
+//! No check can end a function while it runs. So [`crate::functions::own`] reserves the estimated memory before it calls one of these functions.
+
+use rupg_analyze::{Expr, ExprKind, Query};
+use rupg_common::Result;
+use rupg_types::Value;
+
+/// Runs the function with other arguments.
+pub(crate) type Trial<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
+/// Bytes of the result. `None` for arguments that the function refuses or answers with NULL.
+pub(crate) type Estimate = fn(&[Value], Trial<'_>) -> Option<f64>;
+
+/// PostgreSQL's `MaxAllocSize`. Some functions have an error of their own from here on.
+const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
+/// PostgreSQL's `MaxArraySize`.
+const MAX_ELEMENTS: f64 = (1 << 27) as f64;
+/// A rough bound below this is not worth a closer look.
+const SMALL_BYTES: f64 = (1 << 20) as f64;
+const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
+/// A LIMIT up to this bounds a series well enough.
+const FEW_ROWS: i64 = 100_000;
+
+/// The estimate for the function with this `pg_proc.oid`.
+pub(crate) fn estimate(function: u32) -> Option<Estimate> {
+    Some(match function {
+        _ if is_series(function) => series,
+        1622 => repeat,
+        873 | 874 => pad,
+        1193 | 1286 => array_fill,
+        384 | 395 => array_to_string,
+        376 | 394 | 6160 | 6161 => split,
+        2087 | 2284 | 2285 | 6251..=6253 => replace,
+        3539 => format,
+        _ => return None,
+    })
+}
+
+pub(crate) fn is_series(function: u32) -> bool {
+    matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260)
+}
+
+/// Calls `see` for the expressions of select lists whose set-returning functions rupg stops after a few rows.
+pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
+    let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
+    if reads_all || !query.offset.iter().all(is_few) || !(is_limited || query.limit.as_ref().is_some_and(is_few)) {
+        return;
+    }
+    query.targets.iter_mut().for_each(|target| see(&mut target.expr));
+    if let ([only], None) = (query.relations.as_mut_slice(), &query.filter) {
+        only.subquery.iter_mut().for_each(|inner| each_limited(inner, true, see));
+    }
+}
+
+fn is_few(count: &Expr) -> bool {
+    /// `int8(int4)`
+    const WIDEN: u32 = 481;
+    match &count.kind {
+        ExprKind::Const(count) => count.as_i64().is_some_and(|count| count <= FEW_ROWS),
+        ExprKind::Func(call) => call.oid == WIDEN && call.args.iter().all(is_few),
+        _ => false,
+    }
+}
+
+/// Bytes that a value holds outside of itself.
+fn length(value: &Value) -> f64 {
+    match value {
+        Value::Text(text) => text.len() as f64,
+        Value::Bytea(bytes) => bytes.len() as f64,
+        Value::Array(array) => array.values.iter().flatten().map(length).sum(),
+        Value::Record(record) => record.values.iter().map(length).sum(),
+        _ => 0.0,
+    }
+}
+
+/// A number; times and intervals in microseconds.
+fn number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Timestamp(time) | Value::TimestampTz(time) => Some(*time as f64),
+        Value::Interval(span) => Some((f64::from(span.month) * 30.0 + f64::from(span.day)) * 864e8 + span.time as f64),
+        Value::Numeric(number) => Some(number.to_f64()),
+        integer => integer.as_i64().map(|number| number as f64),
+    }
+}
+
+fn series(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    let step = arguments.get(2).map_or(Some(1.0), number)?;
+    let rows = (number(arguments.get(1)?)? - number(arguments.first()?)?) / step;
+    rows.is_finite().then_some(rows * ROW_BYTES)
+}
+
+fn repeat(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    Some(length(arguments.first()?) * number(arguments.get(1)?)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+}
+
+fn pad(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    number(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+}
+
+fn array_fill(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    let [element, Value::Array(dimensions), ..] = arguments else { return None };
+    let elements: f64 = dimensions.values.iter().flatten().filter_map(number).product();
+    (elements < MAX_ELEMENTS).then(|| elements * (size_of::<Value>() as f64 + length(element)))
+}
+
+fn array_to_string(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    let [Value::Array(array), between @ ..] = arguments else { return None };
+    Some(array.values.len() as f64 * between.iter().map(length).sum::<f64>())
+}
+
+fn split(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    let text = arguments.first()?.as_str()?;
+    let parts = match arguments.get(1)?.as_str() {
+        None => text.len(),
+        Some("") => 1,
+        Some(delimiter) => text.matches(delimiter).count(),
+    };
+    Some(parts as f64 * ROW_BYTES)
+}
+
+fn replace(arguments: &[Value], trial: Trial<'_>) -> Option<f64> {
+    let (text, replacement) = (length(arguments.first()?), arguments.get(2)?.as_str()?);
+    let bound = text * replacement.len() as f64;
+    if bound < SMALL_BYTES {
+        return Some(bound);
+    }
+    let length_with = |short: &str| {
+        let mut arguments = arguments.to_vec();
+        arguments[2] = Value::text(short);
+        trial(&arguments).ok().as_ref().map(length)
+    };
+    let unmatched = length_with("")?;
+    let (matches, references) = (length_with("x")? - unmatched, replacement.matches('\\').count() as f64);
+    Some(unmatched + matches * replacement.len() as f64 + references * (text - unmatched))
+}
+
+/// A specifier has a width, or takes one from an argument. With a position it may repeat an argument.
+fn format(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+    let (template, values) = arguments.split_first()?;
+    let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);
+    let given_width =
+        |value: &Value| width(&value.as_str().map(str::to_owned).or(number(value).map(|n| n.to_string()))?);
+    let specifier = |text: &str| {
+        let text = text.split(|letter: char| !letter.is_ascii_digit() && !"$-*".contains(letter)).next()?;
+        let (position, rest) = text.split_once('$').unwrap_or(("", text));
+        let repeated = position.parse::<usize>().ok().and_then(|at| arguments.get(at)).map_or(0.0, length);
+        let width =
+            if text.contains('*') { values.iter().filter_map(given_width).reduce(f64::max) } else { width(rest) };
+        Some(repeated + width.unwrap_or(0.0))
+    };
+    Some(template.as_str()?.split('%').skip(1).filter_map(specifier).sum())
+}

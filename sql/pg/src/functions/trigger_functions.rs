@@ -1,0 +1,67 @@
+//! PostgreSQL's built-in trigger functions (manual, 9.28).
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_plpgsql::TriggerCall;
+use rupg_types::{Value, oid};
+
+use crate::{compat::text_search, parse::parsed::not_yet};
+
+/// `pg_proc.oid`
+const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
+const TO_TSVECTOR: u32 = 3745;
+const TSVECTOR_UPDATE: u32 = 3752;
+const TSVECTOR_UPDATE_COLUMN: u32 = 3753;
+
+/// Returns the row to write, `None` to skip it. 39P01 for a trigger of the wrong kind, 0A000 for another function.
+pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
+    match (call.trigger.function, call.when, &call.old, &call.new) {
+        (SUPPRESS_REDUNDANT_UPDATES, "BEFORE", Some(old), Some(new)) => {
+            // Equal values may differ in their form: 1.0 and 1.00.
+            Ok((format!("{old:?}") != format!("{new:?}")).then(|| new.clone()))
+        }
+        (TSVECTOR_UPDATE | TSVECTOR_UPDATE_COLUMN, "BEFORE", _, Some(new)) => {
+            with_vector(session, &call, new.clone()).map(Some)
+        }
+        (SUPPRESS_REDUNDANT_UPDATES | TSVECTOR_UPDATE | TSVECTOR_UPDATE_COLUMN, ..) => {
+            let message = format!(
+                "the function of trigger \"{}\" cannot fire {} {} FOR EACH {}",
+                call.trigger.name, call.when, call.op, call.level
+            );
+            Err(Error::new(SqlState::parse("39P01").unwrap_or(SqlState::INTERNAL_ERROR), message))
+        }
+        _ => Err(not_yet("a trigger function in another language than PL/pgSQL")),
+    }
+}
+
+/// The trigger's arguments are the `tsvector` column, the configuration or its column, and the text columns.
+fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value>) -> Result<Vec<Value>> {
+    let [vector, configuration, texts @ ..] = call.trigger.args.as_slice() else {
+        let message = "tsvector_update_trigger needs a tsvector column, a configuration and text columns";
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    };
+    let place = |name: &str, types: &[u32], kind: &str| match call.columns.iter().position(|column| column.0 == name) {
+        Some(at) if types.contains(&call.columns[at].1) => Ok(at),
+        Some(_) => Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("column \"{name}\" is not of {kind} type"))),
+        None => Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))),
+    };
+    let language = match call.trigger.function {
+        TSVECTOR_UPDATE => rupg_func::input(oid::REGCONFIG, configuration, -1, session)?,
+        _ => row[place(configuration, &[oid::REGCONFIG], "regconfig")?].clone(),
+    };
+    if language.is_null() {
+        let message = format!("configuration column \"{configuration}\" must not be null");
+        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+    }
+    let mut document = String::new();
+    for name in texts {
+        if let Value::Text(text) = &row[place(name, &[oid::TEXT, oid::VARCHAR], "a character")?] {
+            document.extend([text, " "]);
+        }
+    }
+    let args = &[oid::REGCONFIG, oid::TEXT];
+    let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
+    row[place(vector, &[oid::TSVECTOR], "tsvector")?] =
+        text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
+    Ok(row)
+}

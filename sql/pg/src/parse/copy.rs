@@ -1,0 +1,158 @@
+//! COPY as PostgreSQL's grammar reads it: what is copied, and the options as they were said.
+
+use rupg_common::{Error, Result};
+use rupg_sql::{
+    Lexer, character,
+    nodes::{CopyStmt, DefElem, Node},
+    token,
+};
+
+use crate::parse::parsed::{not_yet, parse};
+
+/// A COPY statement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Copy {
+    /// The table: its schema, if one was said, and its name.
+    pub table: Option<(Option<String>, String)>,
+    /// The columns that were named.
+    pub columns: Vec<String>,
+    /// The text of the query whose rows are copied, where there is no table.
+    pub query: String,
+    /// How many characters stand before it.
+    pub query_at: usize,
+    /// The text of WHERE.
+    pub condition: Option<String>,
+    /// COPY … FROM.
+    pub from: bool,
+    /// A file or program of the server, not the client.
+    pub on_server: bool,
+    /// In the order in which they were said; those of the old syntax have their new names.
+    pub options: Vec<SaidOption>,
+}
+
+/// One option of a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SaidOption {
+    /// In lower case.
+    pub name: String,
+    /// What was said.
+    pub said: Said,
+    /// Where it stands, in bytes from 0.
+    pub at: Option<usize>,
+}
+
+/// An option's argument.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Said {
+    /// None.
+    Nothing,
+    /// A word, string or number.
+    Text(String),
+    /// `*`.
+    All,
+    /// `(a, b)`.
+    Names(Vec<String>),
+}
+
+impl Copy {
+    /// Of a text that is one COPY. 42601 with the position in bytes.
+    pub fn parse(text: &str) -> Result<Self> {
+        let mut statements = parse(text)?;
+        let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
+            return Err(Error::internal("COPY is not one statement"));
+        };
+        let Node::CopyStmt(copy) = &statement.node else { return Err(Error::internal("no COPY")) };
+        let ((query, query_at), condition) = parts(text, copy)?;
+        let table = match &copy.relation {
+            Some(name) if name.catalogname.is_some() => return Err(not_yet("a table name with a database")),
+            Some(name) => Some((
+                name.schemaname.as_deref().map(str::to_owned),
+                name.relname.as_deref().unwrap_or_default().to_owned(),
+            )),
+            None => None,
+        };
+        Ok(Copy {
+            table,
+            columns: names(&copy.attlist),
+            query,
+            query_at,
+            condition,
+            from: copy.is_from,
+            on_server: copy.is_program || copy.filename.is_some(),
+            options: copy.options.iter().flatten().filter_map(option).collect(),
+        })
+    }
+}
+
+/// The texts of the query in parentheses and of WHERE: the tree has neither.
+fn parts(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>)> {
+    let mut lexer = Lexer::new(text);
+    let (open, close) = (character(b'('), character(b')'));
+    let (mut depth, mut begun, mut query, mut condition) = (0usize, None, (String::new(), 0), None);
+    loop {
+        let token = lexer.next_token()?;
+        let kind = Some(token.kind);
+        if token.kind == 0 {
+            break;
+        } else if kind == open {
+            depth += 1;
+            begun = begun.or(Some(token.end));
+        } else if kind == close {
+            depth = depth.saturating_sub(1);
+            if let (0, Some(begun), true) = (depth, begun, copy.relation.is_none() && query.0.is_empty()) {
+                query = (text[begun..token.start].to_owned(), text[..begun].chars().count());
+            }
+        } else if token.kind == token::WHERE && depth == 0 && copy.whereClause.is_some() {
+            condition = Some(text[token.end..].trim_end().trim_end_matches(';').to_owned());
+            break;
+        }
+    }
+    Ok((query, condition))
+}
+
+fn string(node: &Node) -> Option<&str> {
+    match node {
+        Node::String(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn names(list: &[Option<Node>]) -> Vec<String> {
+    list.iter().flatten().filter_map(string).map(str::to_owned).collect()
+}
+
+pub(crate) fn option(node: &Node) -> Option<SaidOption> {
+    let Node::DefElem(option) = node else { return None };
+    let DefElem { defname, arg, location, .. } = &**option;
+    let said = match arg {
+        None => Said::Nothing,
+        Some(Node::A_Star(_)) => Said::All,
+        Some(Node::List(list)) => Said::Names(names(list)),
+        Some(Node::Integer(number)) => Said::Text(number.to_string()),
+        Some(Node::Boolean(on)) => Said::Text(on.to_string()),
+        Some(Node::Float(text) | Node::String(text)) => Said::Text(text.to_string()),
+        Some(_) => return None,
+    };
+    Some(SaidOption { name: defname.as_deref()?.to_owned(), said, at: usize::try_from(*location).ok() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_stands_where() {
+        let copy = Copy::parse("copy (select ')' from t where (a)) to stdout (format csv, force_quote *)").unwrap();
+        assert_eq!((&copy.query[..], copy.table, copy.from), ("select ')' from t where (a)", None, false));
+        let [format, force] = &copy.options[..] else { panic!("{:?}", copy.options) };
+        assert_eq!((&format.name[..], &format.said), ("format", &Said::Text("csv".into())));
+        assert_eq!((&force.name[..], &force.said, force.at), ("force_quote", &Said::All, Some(58)));
+        let copy = Copy::parse("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
+        assert_eq!(copy.table, Some((Some("s".into()), "t".into())));
+        assert_eq!((copy.columns, copy.condition), (vec!["a".into(), "B".into()], Some(" a > 1 ".into())));
+        let names: Vec<&str> = copy.options.iter().map(|option| &option.name[..]).collect();
+        assert_eq!(names, ["format", "header"]);
+        assert!(Copy::parse("copy t from '/tmp/x'").unwrap().on_server);
+        assert_eq!(Copy::parse("copy t").unwrap_err().state().as_str(), "42601");
+    }
+}

@@ -1,0 +1,252 @@
+//! `value['key'][0]` of jsonb (PostgreSQL's manual, 8.14.5), which the crates behind the door leave out: in the parsed tree it becomes a
+//! call.
+//!
+//! ```text
+//!   j['a'][0]              jsonb_extract_path(j, 'a', '0')
+//!   SET j['a'][0] = new    SET j = jsonb_set_element(COALESCE(t.j, '{}'), ARRAY['a', '0'], new)
+//! ```
+//!
+//! Only the analysis knows that a value is jsonb. So its refusal, which names the value's place, is what has the tree changed.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::ProcRow;
+use rupg_sql::nodes::{
+    A_ArrayExpr, A_Const, A_Indirection, CoalesceExpr, ColumnRef, FuncCall, List, Node, ResTarget, TypeCast, TypeName,
+};
+use rupg_types::{JsonItem, JsonTree, Value, json_index, oid};
+
+use crate::parse::lists::children;
+
+/// The name of the function that assignments call, and its number among those that are FlareDB's own: PostgreSQL has none of that oid.
+const SET_ELEMENT: &str = "jsonb_set_element";
+pub(crate) const SET_ELEMENT_OID: u32 = 9990;
+const PG_CATALOG: u32 = 11;
+
+/// The place of the value whose subscripts were refused.
+pub(crate) fn refused(error: &Error) -> Option<usize> {
+    let is_ours = error.state() == SqlState::FEATURE_NOT_SUPPORTED
+        && error.message() == "subscripts of type jsonb are not supported yet";
+    error.position().filter(|_| is_ours)
+}
+
+/// Changes the subscripts of the value at `place`; `false` when there are none that can be.
+pub(crate) fn spell_out(node: &mut Node, place: usize) -> bool {
+    match node {
+        Node::ResTarget(target) if target.name.is_none() && matches!(target.val, Some(Node::A_Indirection(_))) => {
+            // The column keeps its name.
+            target.name = Some(rupg_analyze::figure_colname(target.val.as_ref()).into());
+        }
+        Node::UpdateStmt(update) => {
+            let table = update.relation.as_ref().and_then(|table| {
+                table.alias.as_ref().and_then(|alias| alias.aliasname.clone()).or_else(|| table.relname.clone())
+            });
+            if let Some(table) = table
+                && assign(&mut update.targetList, &table, place)
+            {
+                return true;
+            }
+        }
+        Node::A_Indirection(read) => {
+            if read.arg.as_mut().and_then(first_place) == Some(place)
+                && let Some(call) = read_call(read)
+            {
+                *node = call;
+                return true;
+            }
+        }
+        _ => {}
+    }
+    let mut inner = Vec::new();
+    children(node, &mut inner);
+    inner.into_iter().any(|inner| spell_out(inner, place))
+}
+
+fn name(name: &str) -> Option<Node> {
+    Some(Node::String(name.into()))
+}
+
+fn cast(arg: Option<Node>, to: &str) -> Option<Node> {
+    let names = vec![name("pg_catalog"), name(to)];
+    let to = TypeName { names, typemod: -1, location: -1, ..TypeName::default() };
+    Some(Node::TypeCast(Box::new(TypeCast { arg, typeName: Some(Box::new(to)), location: -1 })))
+}
+
+fn function(called: &str, args: List) -> Node {
+    let funcname = vec![name("pg_catalog"), name(called)];
+    Node::FuncCall(Box::new(FuncCall { funcname, args, location: -1, ..FuncCall::default() }))
+}
+
+/// The subscripts as texts; `None` for a slice, or a field among them.
+fn keys(indirection: &List) -> Option<List> {
+    let key = |index: &Option<Node>| {
+        let Some(Node::A_Indices(index)) = index else { return None };
+        index.uidx.clone().filter(|_| !index.is_slice).map(|key| cast(Some(key), "text"))
+    };
+    indirection.iter().map(key).collect()
+}
+
+fn read_call(read: &A_Indirection) -> Option<Node> {
+    let args = std::iter::once(read.arg.clone()).chain(keys(&read.indirection)?).collect();
+    Some(function("jsonb_extract_path", args))
+}
+
+/// Joins the assignments to elements of the column at `place` into one to the column.
+fn assign(targets: &mut List, table: &str, place: usize) -> bool {
+    let at = |node: &Option<Node>| match node {
+        Some(Node::ResTarget(target)) => usize::try_from(target.location).ok() == Some(place),
+        _ => false,
+    };
+    let Some(Some(Node::ResTarget(first))) = targets.iter().find(|target| at(target)).cloned() else { return false };
+    let is_same = |target: &ResTarget| {
+        target.name == first.name && keys(&target.indirection).is_some_and(|keys| !keys.is_empty())
+    };
+    let Some(column) = first.name.clone().filter(|_| is_same(&first)) else { return false };
+    let counts = matches!(first.indirection.first(), Some(Some(Node::A_Indices(index)))
+        if matches!(&index.uidx, Some(Node::A_Const(key)) if matches!(key.val, Some(Node::Integer(_)))));
+    let empty = A_Const { val: name(if counts { "[]" } else { "{}" }), isnull: false, location: -1 };
+    let fields = vec![name(table), name(&column)];
+    let old = Node::ColumnRef(Box::new(ColumnRef { fields, location: -1 }));
+    let args = vec![Some(old), cast(Some(Node::A_Const(Box::new(empty))), "jsonb")];
+    let mut whole = Node::CoalesceExpr(Box::new(CoalesceExpr { args, location: -1, ..CoalesceExpr::default() }));
+    let (mut kept, mut put) = (List::new(), None);
+    for target in std::mem::take(targets) {
+        match target {
+            Some(Node::ResTarget(target)) if is_same(&target) => {
+                let elements = keys(&target.indirection).unwrap_or_default();
+                let path = A_ArrayExpr { elements, location: -1, ..A_ArrayExpr::default() };
+                whole = function(SET_ELEMENT, vec![Some(whole), Some(Node::A_ArrayExpr(Box::new(path))), target.val]);
+                put.get_or_insert(kept.len());
+                if kept.len() == put.unwrap_or_default() {
+                    kept.push(None);
+                }
+            }
+            other => kept.push(other),
+        }
+    }
+    let joined = ResTarget { indirection: List::new(), val: Some(whole), ..*first };
+    if let Some(place) = put.and_then(|at| kept.get_mut(at)) {
+        *place = Some(Node::ResTarget(Box::new(joined)));
+    }
+    *targets = kept;
+    true
+}
+
+/// The row of `pg_proc` of the function that assignments call.
+pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
+    ProcRow {
+        oid: offset + SET_ELEMENT_OID,
+        name: SET_ELEMENT,
+        namespace: PG_CATALOG,
+        lang,
+        variadic: 0,
+        kind: b'f',
+        strict: false,
+        retset: false,
+        volatile: b'i',
+        cost: 1.0,
+        leakproof: false,
+        nargs: 3,
+        nargdefaults: 0,
+        rettype: oid::JSONB,
+        argtypes: &[oid::JSONB, oid::TEXT_ARRAY, oid::JSONB],
+        allargtypes: None,
+        argmodes: None,
+        argnames: None,
+        argdefaults: None,
+        src: "",
+        sqlbody: None,
+    }
+}
+
+/// The value with another element.
+pub(crate) fn set_element(arguments: &[Value]) -> Result<Value> {
+    let [Value::Text(old), Value::Array(path), new] = arguments else { return Ok(Value::Null) };
+    let key = |key| match key {
+        &Some(Value::Text(ref key)) => Ok(key.as_str()),
+        _ => {
+            let message = "jsonb subscript in assignment must not be null";
+            Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message))
+        }
+    };
+    let path = path.values.iter().map(key).collect::<Result<Vec<&str>>>()?;
+    let tree = JsonTree::parse(old).map_err(rupg_func::type_error)?;
+    let new = new.as_str().unwrap_or("null");
+    let text = Setting { tree: &tree, path: &path, new }.element(Some(0), 0)?;
+    rupg_types::jsonb_in(&text).map(Value::Text).map_err(rupg_func::type_error)
+}
+
+/// An element that is set, with all that is missing on the way to it (`setPath` with `JB_PATH_FILL_GAPS`).
+struct Setting<'a> {
+    tree: &'a JsonTree<'a>,
+    path: &'a [&'a str],
+    new: &'a str,
+}
+
+impl Setting<'_> {
+    /// The text of what is at a node of the value, or would be, below so many subscripts.
+    fn element(&self, at: Option<usize>, level: usize) -> Result<String> {
+        let Some(key) = self.path.get(level) else { return Ok(self.new.to_owned()) };
+        match at.map(|at| self.tree.item(at)) {
+            None if json_index(key).is_some() => self.array(&[], key, level),
+            None => self.object(&[], key, level),
+            Some(JsonItem::Object(members)) => self.object(members, key, level),
+            Some(JsonItem::Array(items)) => self.array(items, key, level),
+            Some(_) => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "cannot replace existing key")
+                .with_detail("The path assumes key is a composite object, but it is a scalar value.")),
+        }
+    }
+
+    fn object(&self, members: &[(String, usize)], key: &str, level: usize) -> Result<String> {
+        let found = members.iter().find(|(name, _)| name == key).map(|(_, at)| *at);
+        let others = members.iter().filter(|(name, _)| name != key);
+        let mut parts: Vec<String> = others.map(|(name, at)| member(name, self.tree.text(*at))).collect();
+        parts.push(member(key, &self.element(found, level + 1)?));
+        Ok(format!("{{{}}}", parts.join(",")))
+    }
+
+    fn array(&self, items: &[usize], key: &str, level: usize) -> Result<String> {
+        let place = level + 1;
+        let Some(index) = json_index(key) else {
+            let message = format!("path element at position {place} is not an integer: \"{key}\"");
+            return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+        };
+        let from_end = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        let at = if index < 0 { items.len().checked_sub(from_end) } else { Some(from_end) };
+        let at = at.ok_or_else(|| {
+            let message = format!("path element at position {place} is out of range: {index}");
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })?;
+        if at > MAX_ELEMENTS {
+            let message = format!("the number of jsonb array elements exceeds the maximum allowed ({MAX_ELEMENTS})");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut parts: Vec<String> = items.iter().map(|at| self.tree.text(*at).to_owned()).collect();
+        parts.resize(parts.len().max(at + 1), "null".to_owned());
+        parts[at] = self.element(items.get(at).copied(), level + 1)?;
+        Ok(format!("[{}]", parts.join(",")))
+    }
+}
+
+/// `JB_MAX_ELEMS`.
+const MAX_ELEMENTS: usize = 0x0FFF_FFFF / 16;
+
+fn member(name: &str, value: &str) -> String {
+    let mut text = String::new();
+    rupg_types::json_escape(name, &mut text);
+    format!("{text}:{value}")
+}
+
+/// Where the text of an expression begins, in bytes.
+fn first_place(node: &mut Node) -> Option<usize> {
+    let own = match node {
+        Node::ColumnRef(column) => column.location,
+        Node::A_Const(constant) => constant.location,
+        Node::ParamRef(parameter) => parameter.location,
+        Node::FuncCall(call) => call.location,
+        _ => -1,
+    };
+    let mut inner = Vec::new();
+    children(node, &mut inner);
+    let inner = inner.into_iter().filter_map(first_place);
+    inner.chain(usize::try_from(own).ok()).min()
+}

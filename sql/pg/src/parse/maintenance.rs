@@ -1,0 +1,166 @@
+//! VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT: what they are about.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{Node, ReindexObjectType};
+
+use crate::parse::parsed::{not_yet, parse, table_name as name};
+
+/// A relation's schema, if one was said, and its name.
+pub type RelationName = (Option<String>, String);
+
+/// What such a statement names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Kept {
+    /// A table.
+    pub table: RelationName,
+    /// Some of its columns.
+    pub columns: Vec<String>,
+}
+
+/// What REINDEX names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReindexScope {
+    /// An index.
+    Index(RelationName),
+    /// The indexes of a table.
+    Table(RelationName),
+    /// The indexes of all tables in a schema.
+    Schema(String),
+    /// The indexes of all tables in a database.
+    Database(Option<String>),
+    /// The indexes of the system tables of a database.
+    System(Option<String>),
+}
+
+/// REINDEX.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reindex {
+    /// What it rebuilds.
+    pub scope: ReindexScope,
+    /// Writers go on meanwhile.
+    pub concurrently: bool,
+}
+
+/// The value of a Boolean option. An option without a value is on.
+fn is_on(value: Option<&Node>) -> bool {
+    match value {
+        Some(Node::String(word)) => !["false", "off"].iter().any(|off| word.eq_ignore_ascii_case(off)),
+        value => !matches!(value, Some(Node::Integer(0))),
+    }
+}
+
+impl Reindex {
+    /// Reads a text that begins with REINDEX. 42601 with the position in bytes, 0A000 for the option TABLESPACE.
+    pub fn parse(text: &str) -> Result<Self> {
+        let Some(Node::ReindexStmt(reindex)) = parse(text)?.pop().map(|statement| statement.node) else {
+            return Err(Error::internal("not a REINDEX statement"));
+        };
+        let mut concurrently = false;
+        for option in reindex.params.iter().flatten() {
+            let Node::DefElem(option) = option else { continue };
+            match option.defname.as_deref().unwrap_or_default() {
+                "concurrently" => concurrently = is_on(option.arg.as_ref()),
+                "verbose" => {}
+                "tablespace" => return Err(not_yet("REINDEX with TABLESPACE")),
+                other => {
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized REINDEX option \"{other}\"")));
+                }
+            }
+        }
+        let relation = reindex.relation.as_deref().map(name).unwrap_or_default();
+        let other = reindex.name.as_deref().map(str::to_owned);
+        let scope = match reindex.kind {
+            ReindexObjectType::REINDEX_OBJECT_INDEX => ReindexScope::Index(relation),
+            ReindexObjectType::REINDEX_OBJECT_TABLE => ReindexScope::Table(relation),
+            ReindexObjectType::REINDEX_OBJECT_SCHEMA => ReindexScope::Schema(other.unwrap_or_default()),
+            ReindexObjectType::REINDEX_OBJECT_SYSTEM => ReindexScope::System(other),
+            _ => ReindexScope::Database(other),
+        };
+        Ok(Reindex { scope, concurrently })
+    }
+}
+
+/// VACUUM, ANALYZE, CLUSTER or CHECKPOINT.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Maintenance {
+    /// What CommandComplete says.
+    pub tag: &'static str,
+    /// How it is called where it is refused: inside of a transaction. `None`: it may be there.
+    pub alone: Option<&'static str>,
+    /// What it names; nothing for the whole database.
+    pub kept: Vec<Kept>,
+    /// ANALYZE, or VACUUM with that option.
+    pub analyzes: bool,
+    /// The option FULL.
+    pub full: bool,
+    /// The option SKIP_LOCKED.
+    pub skip_locked: bool,
+}
+
+/// The tables of VACUUM and ANALYZE.
+fn tables(relations: &[Option<Node>]) -> Vec<Kept> {
+    let column = |node: &Option<Node>| match node {
+        Some(Node::String(column)) => Some(column.to_string()),
+        _ => None,
+    };
+    let table = |node: &Option<Node>| match node {
+        Some(Node::VacuumRelation(said)) => {
+            let relation = said.relation.as_deref()?;
+            Some(Kept { table: name(relation), columns: said.va_cols.iter().filter_map(column).collect() })
+        }
+        _ => None,
+    };
+    relations.iter().filter_map(table).collect()
+}
+
+impl Maintenance {
+    /// Of a text that is one of them. 42601 with the position in bytes.
+    pub fn parse(text: &str) -> Result<Self> {
+        let mut statements = parse(text)?;
+        let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
+            return Err(Error::internal("not one statement"));
+        };
+        let vacuum = if let Node::VacuumStmt(vacuum) = &statement.node { Some(vacuum) } else { None };
+        let has_option = |name: &str| {
+            vacuum.iter().flat_map(|vacuum| vacuum.options.iter().flatten()).any(|option| match option {
+                Node::DefElem(option) => option.defname.as_deref() == Some(name) && is_on(option.arg.as_ref()),
+                _ => false,
+            })
+        };
+        let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
+        let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
+        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked });
+        match &statement.node {
+            Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),
+            Node::VacuumStmt(analyze) => said("ANALYZE", None, tables(&analyze.rels)),
+            Node::CheckPointStmt(_) => said("CHECKPOINT", None, Vec::new()),
+            Node::RepackStmt(cluster) => {
+                let relation = cluster.relation.as_deref().and_then(|said| said.relation.as_deref());
+                let kept: Vec<Kept> =
+                    relation.map(|relation| Kept { table: name(relation), columns: Vec::new() }).into_iter().collect();
+                said("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
+            }
+            _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_named() {
+        let kept = |text: &str| Maintenance::parse(text).unwrap().kept;
+        let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
+            let columns = columns.iter().map(|column| (*column).to_owned()).collect();
+            Kept { table: (schema.map(str::to_owned), name.to_owned()), columns }
+        };
+        assert_eq!(kept("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
+        let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };
+        assert_eq!(Reindex::parse("reindex index concurrently i").unwrap(), reindex);
+        assert_eq!(kept("cluster t using i"), [table(None, "t", &[])]);
+        assert_eq!(Reindex::parse("reindex t").unwrap_err().state().as_str(), "42601");
+        assert_eq!(Maintenance::parse("cluster").unwrap().alone, Some("CLUSTER"));
+    }
+}

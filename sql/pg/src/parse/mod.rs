@@ -1,0 +1,17 @@
+//! Text as parse trees of PostgreSQL's grammar, and the utility statements that are no DDL.
+
+pub mod copy;
+pub mod cursor;
+pub mod inner;
+pub(crate) mod json_subscripts;
+pub(crate) mod later_syntax;
+pub mod lexemes;
+pub(crate) mod lists;
+pub mod maintenance;
+pub(crate) mod number_syntax;
+pub mod parsed;
+pub(crate) mod regex_locale;
+pub(crate) mod row_text;
+pub mod settings;
+pub(crate) mod tokens;
+pub(crate) mod walk;

@@ -1,0 +1,90 @@
+//! Numbers with underscores or in other bases (`1_000`, `0x1F`) came with PostgreSQL 16. rupg reads them; PostgreSQL 15 does not.
+//!
+//! The same holds for infinite intervals, and for `+infinity` as a date or a timestamp.
+
+use rupg_analyze::types;
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Session;
+use rupg_sql::token;
+use rupg_types::oid;
+
+use crate::parse::{
+    row_text::{fields, split_row},
+    tokens::Tokens,
+};
+
+const INFINITY: &str = "infinity";
+
+/// A digit stands before an underscore, or a zero before the letter of a base.
+fn has_later_form(text: &str) -> bool {
+    let is_later = |pair: &[u8]| {
+        matches!((pair[0], pair[1].to_ascii_lowercase()), (b'0'..=b'9', b'_') | (b'0', b'x' | b'o' | b'b'))
+    };
+    text.as_bytes().windows(2).any(is_later)
+}
+
+/// 42601 for such a constant in a statement.
+pub(crate) fn check_constants(text: &str) -> Result<()> {
+    let tokens = if has_later_form(text) { Tokens::new(text).all } else { Vec::new() };
+    let mut numbers = tokens.iter().filter(|found| matches!(found.kind, token::ICONST | token::FCONST));
+    numbers.find(|number| has_later_form(&text[number.start..number.end])).map_or(Ok(()), |number| {
+        let message = format!("trailing junk after numeric literal at or near \"{}\"", &text[number.start..number.end]);
+        Err(Error::new(SqlState::SYNTAX_ERROR, message).at(number.start))
+    })
+}
+
+fn is_number(of: u32) -> bool {
+    matches!(of, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC | oid::OID)
+}
+
+/// The type of the elements of an array, or of the bounds of a range or multirange.
+fn part_type(of: u32) -> Option<u32> {
+    let parts = [types::element(of), types::range_subtype(of), types::range_subtype(types::multirange_range(of))];
+    parts.into_iter().find(|part| *part != 0).map(types::base)
+}
+
+/// The input of this type may contain such numbers.
+pub(crate) fn may_contain_numbers(of: u32) -> bool {
+    is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
+}
+
+/// 22P02 for such an input of a type of numbers, 22007 for such an infinity.
+pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
+    if is_number(of) && has_later_form(text) {
+        let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(of));
+        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+    }
+    let (name, word) = match of {
+        oid::INTERVAL => ("interval", Some(text.trim().trim_start_matches(['+', '-']))),
+        oid::DATE => ("date", text.trim().strip_prefix('+')),
+        oid::TIMESTAMP => ("timestamp", text.trim().strip_prefix('+')),
+        oid::TIMESTAMPTZ => ("timestamp with time zone", text.trim().strip_prefix('+')),
+        _ => return Ok(()),
+    };
+    if word.is_some_and(|word| word.eq_ignore_ascii_case(INFINITY)) {
+        let message = format!("invalid input syntax for type {name}: \"{text}\"");
+        return Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, message));
+    }
+    Ok(())
+}
+
+/// The same for all numbers in an array, a range, a row or a domain. A malformed text is left to the input function.
+pub(crate) fn check_input(of: u32, text: &str, session: &dyn Session) -> Result<()> {
+    let is_infinity = |word: &[u8]| word.eq_ignore_ascii_case(INFINITY.as_bytes());
+    if !has_later_form(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {
+        return Ok(());
+    }
+    let of = types::base(of);
+    match part_type(of) {
+        Some(part) if part_type(part).is_none() && !types::is_complex(part) => {
+            text.split(|sign| "{}[](),\" ".contains(sign)).try_for_each(|number| check_number(part, number))
+        }
+        Some(part) => {
+            let array = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()));
+            array.iter().flat_map(|array| &array.values).flatten().try_for_each(|item| check_input(part, item, session))
+        }
+        None if types::is_complex(of) => (fields(of, session).zip(split_row(text).unwrap_or_default()))
+            .try_for_each(|(field, text)| check_input(field.ty, &text.unwrap_or_default(), session)),
+        None => check_number(of, text),
+    }
+}

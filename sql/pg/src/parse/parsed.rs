@@ -1,0 +1,237 @@
+//! A text as statements of PostgreSQL's grammar.
+
+use std::{ops::Range, sync::Arc};
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{Lexer, nodes::Node, token};
+
+use crate::parse::{later_syntax, lists, number_syntax, walk::each_node};
+
+pub use rupg_analyze::WriteKind;
+
+/// A relation's schema, if the statement names one, and its name.
+pub type TableName = (Option<String>, String);
+
+/// One statement of a text.
+#[derive(Clone, Debug)]
+pub struct Parsed {
+    pub(crate) node: Node,
+    pub(crate) text: Arc<str>,
+    pub(crate) range: Range<usize>,
+    /// The text has been through the corrections of `compat::source`.
+    pub(crate) is_corrected: bool,
+    /// Some expression has a COLLATE clause.
+    pub(crate) has_collate: bool,
+    /// The error for syntax that PostgreSQL 15 lacks. Stored definitions may have such syntax.
+    pub(crate) later_syntax: Option<Error>,
+}
+
+/// What a statement does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Reads or writes rows.
+    Rows,
+    /// DO: a block of code.
+    Code,
+    /// Makes, changes or drops an object.
+    Definition,
+    /// Transactions, settings and the like.
+    Other,
+}
+
+/// The statements of a text. 42601 with the position in bytes.
+pub fn parse(text: &str) -> Result<Vec<Parsed>> {
+    let (list, _notices) = rupg_sql::parse(text).map_err(|error| {
+        let at = error.location;
+        Error::from(error).with_position(at)
+    })?;
+    number_syntax::check_constants(text)?;
+    let text: Arc<str> = text.into();
+    let mut statements = Vec::new();
+    for node in list.into_iter().flatten() {
+        let Node::RawStmt(raw) = node else { continue };
+        let start = usize::try_from(raw.stmt_location).unwrap_or(0).min(text.len());
+        let end = match usize::try_from(raw.stmt_len) {
+            Ok(0) | Err(_) => text.len(),
+            Ok(length) => (start + length).min(text.len()),
+        };
+        if let Some(mut node) = raw.stmt {
+            lists::spell_out(&mut node);
+            let (mut has_collate, mut later_syntax) = (false, None);
+            each_node(&mut node, &mut |part| {
+                has_collate |= matches!(part, Node::CollateClause(_));
+                later_syntax = later_syntax.take().or_else(|| later_syntax::refusal(part));
+            });
+            let (text, range) = (Arc::clone(&text), start..end);
+            statements.push(Parsed { node, text, range, is_corrected: false, has_collate, later_syntax });
+        }
+    }
+    Ok(statements)
+}
+
+impl Parsed {
+    /// The statement's own text.
+    pub fn text(&self) -> &str {
+        self.text[self.range.clone()].trim()
+    }
+
+    /// The text that the tree's locations refer to, and the bytes of this statement in that text.
+    pub(crate) fn source(&self) -> (&str, Range<usize>) {
+        (&self.text, self.range.clone())
+    }
+
+    /// The clause of SELECT INTO. In a set operation the first SELECT has it.
+    pub(crate) fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
+        let Node::SelectStmt(select) = &self.node else { return None };
+        std::iter::successors(Some(&**select), |select| select.larg.as_deref()).last()?.intoClause.as_deref()
+    }
+
+    /// INSERT, UPDATE, DELETE or MERGE.
+    pub fn write_kind(&self) -> Option<WriteKind> {
+        match &self.node {
+            Node::InsertStmt(_) => Some(WriteKind::Insert),
+            Node::UpdateStmt(_) => Some(WriteKind::Update),
+            Node::DeleteStmt(_) => Some(WriteKind::Delete),
+            Node::MergeStmt(_) => Some(WriteKind::Merge),
+            _ => None,
+        }
+    }
+
+    /// CALL.
+    pub fn is_call(&self) -> bool {
+        matches!(self.node, Node::CallStmt(_))
+    }
+
+    /// The statement makes, replaces or comments on one object, and changes no object that it does not name.
+    pub fn stands_alone(&self) -> bool {
+        match &self.node {
+            // A view with more columns changes what `*` means in other views.
+            Node::ViewStmt(view) => !view.replace,
+            Node::AlterEnumStmt(alter) => alter.oldVal.is_none(),
+            Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
+            _ => true,
+        }
+    }
+
+    /// RENAME of an object or of a part of it, and SET SCHEMA.
+    pub fn renames(&self) -> bool {
+        match &self.node {
+            Node::AlterEnumStmt(alter) => alter.oldVal.is_some(),
+            other => matches!(other, Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_)),
+        }
+    }
+
+    /// CREATE OR REPLACE.
+    pub fn replaces(&self) -> bool {
+        match &self.node {
+            Node::ViewStmt(create) => create.replace,
+            Node::RuleStmt(create) => create.replace,
+            Node::CreateTrigStmt(create) => create.replace,
+            Node::CreateFunctionStmt(create) => create.replace,
+            Node::DefineStmt(create) => create.replace,
+            _ => false,
+        }
+    }
+
+    /// The relation of the trigger or rule that the statement makes.
+    pub fn triggered_table(&self) -> Option<(Option<String>, String)> {
+        match &self.node {
+            Node::CreateTrigStmt(create) => create.relation.as_deref().map(table_name),
+            Node::RuleStmt(create) => create.relation.as_deref().map(table_name),
+            _ => None,
+        }
+    }
+
+    /// The relation that CREATE OR REPLACE VIEW or an ALTER names.
+    pub fn altered_relation(&self) -> Option<(Option<String>, String)> {
+        let relation = match &self.node {
+            Node::ViewStmt(create) if create.replace => &create.view,
+            Node::AlterTableStmt(alter) => &alter.relation,
+            Node::RenameStmt(rename) => &rename.relation,
+            Node::AlterObjectSchemaStmt(alter) => &alter.relation,
+            _ => return None,
+        };
+        relation.as_deref().map(table_name)
+    }
+
+    /// The name of the type whose attributes or label ALTER TYPE changes; with the old and the new label of RENAME VALUE.
+    pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
+        match &self.node {
+            Node::AlterEnumStmt(alter) => {
+                let Some(Some(Node::String(name))) = alter.typeName.last() else { return None };
+                Some((name.to_string(), Some([alter.oldVal.as_deref()?, alter.newVal.as_deref()?].map(str::to_owned))))
+            }
+            Node::AlterTableStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_TYPE => {
+                Some((table_name(alter.relation.as_deref()?).1, None))
+            }
+            _ => None,
+        }
+    }
+
+    /// What it does.
+    pub fn kind(&self) -> Kind {
+        match &self.node {
+            _ if self.select_into().is_some() => Kind::Definition,
+            Node::DoStmt(_) => Kind::Code,
+            Node::SelectStmt(_)
+            | Node::CallStmt(_)
+            | Node::InsertStmt(_)
+            | Node::UpdateStmt(_)
+            | Node::DeleteStmt(_)
+            | Node::MergeStmt(_) => Kind::Rows,
+            node if rupg_analyze::is_definition(node) => Kind::Definition,
+            _ => Kind::Other,
+        }
+    }
+}
+
+/// The first parameter in a text, as its number and where it stands, in bytes.
+pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
+    if !text.contains('$') {
+        return None;
+    }
+    let mut lexer = Lexer::new(text);
+    loop {
+        let token = lexer.next_token().ok().filter(|token| token.kind != 0)?;
+        if let (token::PARAM, rupg_sql::Value::Integer(number)) = (token.kind, &token.value) {
+            return Some((*number, token.start));
+        }
+    }
+}
+
+/// The name that PostgreSQL gives to a column with this expression. `None` for `?column?`.
+pub fn column_name(expression: &str) -> Option<String> {
+    let Node::SelectStmt(select) = parse(&format!("SELECT {expression}")).ok()?.pop()?.node else { return None };
+    let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
+    Some(rupg_analyze::figure_colname(target.val.as_ref())).filter(|name| name != "?column?")
+}
+
+/// A relation's schema, if one was said, and its name.
+pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, String) {
+    (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
+}
+
+/// The same for a name that the grammar gives as a list.
+pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
+    let mut parts = parts
+        .iter()
+        .rev()
+        .filter_map(|part| if let Some(Node::String(part)) = part { Some(part.to_string()) } else { None });
+    let name = parts.next().unwrap_or_default();
+    (parts.next(), name)
+}
+
+/// 0A000.
+pub(crate) fn not_yet(what: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))
+}
+
+/// A name as a statement says it: in double quotes where `quote_ident` has them, reserved words among them.
+pub fn quoted(name: &str) -> String {
+    rupg_func::quote_identifier(name).to_string()
+}
+
+/// The same with its schema.
+pub(crate) fn qualified(schema: &str, name: &str) -> String {
+    format!("{}.{}", quoted(schema), quoted(name))
+}

@@ -1,0 +1,285 @@
+//! Regular expressions under `LC_CTYPE` "C.UTF-8". rupg knows the cases and classes of ASCII only.
+//!
+//! So the pattern is extended by those other characters of the subject that it should match.
+//!
+//! ```text
+//!   'Éß' ~* 'é\w'      →      'Éß' ~* '[éÉ][\wÉß]'
+//! ```
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use rupg_common::Result;
+use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPACE, PathItem, Value};
+
+use crate::parse::parsed::not_yet;
+
+/// Where a function finds its flags.
+enum Flags {
+    Fixed(&'static str),
+    /// In the first text argument from this position on.
+    Argument(usize),
+}
+
+/// By `pg_proc.oid`. The operators of `name` are missing, because that type has the collation C.
+fn flags_of(function: u32) -> Option<Flags> {
+    Some(match function {
+        // `~*` and `!~*`.
+        1238 | 1239 | 1656 | 1657 => Flags::Fixed("i"),
+        // `~`, `!~` and `substring`.
+        1254 | 1256 | 1658 | 1659 | 2073 => Flags::Fixed(""),
+        // `regexp_replace`.
+        2284 | 2285 | 6251..=6253 => Flags::Argument(3),
+        // The other `regexp_…` functions.
+        2763..=2768 | 3396 | 3397 | 6254..=6269 => Flags::Argument(2),
+        _ => return None,
+    })
+}
+
+/// The first two arguments of this function are a subject and a regular expression.
+pub(crate) fn takes_pattern(function: u32) -> bool {
+    flags_of(function).is_some()
+}
+
+/// The arguments of any function, with its pattern extended. 0A000 where no pattern can say the same.
+pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+    if takes_path(function) {
+        return path_arguments(arguments);
+    }
+    let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flags_of(function), arguments) else {
+        return Ok(Cow::Borrowed(arguments));
+    };
+    if subject.is_ascii() {
+        return Ok(Cow::Borrowed(arguments));
+    }
+    let mut changed = arguments.to_vec();
+    let mut flags = String::new();
+    match place {
+        Flags::Fixed(fixed) => flags += fixed,
+        Flags::Argument(first) => {
+            if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
+                flags += given;
+                // A literal pattern becomes an escaped one.
+                given.retain(|flag| flag != 'q');
+            }
+        }
+    }
+    changed[1] = Value::Text(extended(pattern, flags, subject)?);
+    Ok(Cow::Owned(changed))
+}
+
+/// The arguments of this function are a document, a `jsonpath` and perhaps variables: `jsonb_path_…`, `@?` and `@@`.
+pub(crate) fn takes_path(function: u32) -> bool {
+    matches!(function, 1177 | 1179 | 1180 | 2023 | 2030 | 4005..=4011)
+}
+
+/// Calls `see` for each item of a `jsonpath`, up to the first error.
+pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut PathItem) -> Result<()>) -> Result<()> {
+    for item in chain {
+        see(item)?;
+        let operands: Vec<&mut Vec<PathItem>> = match item {
+            PathItem::Binary(_, left, right) => vec![left, right],
+            PathItem::Unary(_, expr) | PathItem::LikeRegex { expr, .. } => vec![expr],
+            PathItem::IndexArray(all) => {
+                all.iter_mut().flat_map(|(from, to)| std::iter::once(from).chain(to)).collect()
+            }
+            _ => Vec::new(),
+        };
+        for operand in operands {
+            each_path_item(operand, see)?;
+        }
+    }
+    Ok(())
+}
+
+/// Extends the patterns of `like_regex` by the characters of the document, of the variables and of the path's strings.
+fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+    let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
+    let (mut subject, mut has_pattern) = (String::new(), false);
+    each_path_item(&mut path.expr, &mut |item| {
+        has_pattern |= matches!(item, PathItem::LikeRegex { .. });
+        if let PathItem::String(text) = item {
+            subject.push_str(text);
+        }
+        Ok(())
+    })?;
+    subject.extend(arguments.iter().filter(|_| has_pattern).filter_map(Value::as_str));
+    if subject.is_ascii() {
+        return Ok(Cow::Borrowed(arguments));
+    }
+    each_path_item(&mut path.expr, &mut |item| {
+        if let PathItem::LikeRegex { pattern, flags, .. } = item {
+            let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
+            let letters = letters.filter(|(bit, _)| *flags & *bit != 0).map(|(_, letter)| letter).collect();
+            *pattern = extended(pattern, letters, &subject)?;
+            *flags &= !(JSONPATH_REGEX_QUOTE | JSONPATH_REGEX_WSPACE);
+        }
+        Ok(())
+    })?;
+    let mut changed = arguments.to_vec();
+    changed[1] = Value::JsonPath(path);
+    Ok(Cow::Owned(changed))
+}
+
+fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
+    let (mut written, mut rest) = (String::new(), pattern);
+    if !flags.contains('q') {
+        if let Some(literal) = rest.strip_prefix("***=") {
+            (rest, flags) = (literal, flags + "q");
+        } else if let Some((options, behind)) = embedded_options(rest) {
+            written = format!("***:(?{})", options.replace('q', "t"));
+            (rest, flags) = (behind, flags + options);
+        }
+    }
+    let extension = Extension {
+        letters: subject.chars().filter(|letter| !letter.is_ascii()).collect(),
+        ignores_case: flags.rfind('i') > flags.rfind('c'),
+        has_escapes: !flags.contains(['b', 'e']),
+    };
+    while let Some(first) = rest.chars().next() {
+        let (item, length) = match first {
+            _ if flags.contains('q') && first.is_ascii() && !first.is_ascii_alphanumeric() => (format!("\\{first}"), 1),
+            '#' if flags.rfind('x') > flags.rfind('t') => (String::new(), rest.find('\n').unwrap_or(rest.len())),
+            '[' if extension.has_escapes && rest.starts_with("[[:<:]]") => (extension.escape('m')?, 7),
+            '[' if extension.has_escapes && rest.starts_with("[[:>:]]") => (extension.escape('M')?, 7),
+            '[' => extension.bracket(rest),
+            _ => match atom(rest, true) {
+                (Atom::Escape(letter), length) if extension.has_escapes => (extension.escape(letter)?, length),
+                (Atom::Letter(letter), length) if !letter.is_ascii() => {
+                    (format!("[{letter}{}]", extension.other_cases(letter, letter)), length)
+                }
+                (_, length) => (rest[..length].to_owned(), length),
+            },
+        };
+        written += &item;
+        rest = &rest[length..];
+    }
+    Ok(written)
+}
+
+/// The letters of a leading `(?ix)`, and the pattern behind them.
+fn embedded_options(pattern: &str) -> Option<(&str, &str)> {
+    let found = pattern.strip_prefix("***:").unwrap_or(pattern).strip_prefix("(?")?.split_once(')');
+    found.filter(|(options, _)| !options.is_empty() && options.bytes().all(|option| option.is_ascii_alphabetic()))
+}
+
+enum Atom {
+    Letter(char),
+    /// A backslash before an ASCII letter or digit.
+    Escape(char),
+}
+
+/// The first atom of a pattern, and its bytes.
+fn atom(pattern: &str, has_escapes: bool) -> (Atom, usize) {
+    let mut letters = pattern.chars();
+    let first = letters.next().unwrap_or_default();
+    let Some(second) = letters.next().filter(|_| first == '\\' && has_escapes) else {
+        return (Atom::Letter(first), first.len_utf8().min(pattern.len()));
+    };
+    let digits = match second {
+        'u' => 4,
+        'U' => 8,
+        'x' => letters.take_while(char::is_ascii_hexdigit).count(),
+        _ => 0,
+    };
+    match pattern.get(2..2 + digits).and_then(|code| char::from_u32(u32::from_str_radix(code, 16).ok()?)) {
+        Some(letter) => (Atom::Letter(letter), 2 + digits),
+        None if second.is_ascii_alphanumeric() => (Atom::Escape(second), 2),
+        None => (Atom::Letter(second), 1 + second.len_utf8()),
+    }
+}
+
+fn other_case(letter: char) -> Option<char> {
+    let all: Vec<char> =
+        if letter.is_lowercase() { letter.to_uppercase().collect() } else { letter.to_lowercase().collect() };
+    if let [other] = all[..] { Some(other).filter(|other| !other.is_ascii() && *other != letter) } else { None }
+}
+
+/// What a pattern is extended by.
+struct Extension {
+    /// The subject's characters beyond ASCII.
+    letters: BTreeSet<char>,
+    ignores_case: bool,
+    /// The pattern is an advanced regular expression.
+    has_escapes: bool,
+}
+
+impl Extension {
+    /// The letters that a range matches only because case is ignored.
+    fn other_cases(&self, first: char, last: char) -> String {
+        let is_inside = |letter: &&char| other_case(**letter).is_some_and(|other| (first..=last).contains(&other));
+        self.letters.iter().filter(|_| self.ignores_case).filter(is_inside).collect()
+    }
+
+    /// The letters of a class, by its name or its escape.
+    fn class(&self, name: &str) -> String {
+        let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
+        let is_member = |letter: &char| match name {
+            "upper" if !self.ignores_case => letter.is_uppercase(),
+            "lower" if !self.ignores_case => letter.is_lowercase(),
+            "alpha" | "alnum" | "word" | "w" | "W" | "upper" | "lower" => letter.is_alphabetic(),
+            "space" | "s" | "S" => is_space(*letter),
+            "print" => !letter.is_control(),
+            "graph" => !letter.is_control() && !is_space(*letter),
+            "punct" => !letter.is_control() && !is_space(*letter) && !letter.is_alphabetic(),
+            _ => false,
+        };
+        self.letters.iter().copied().filter(is_member).collect()
+    }
+
+    /// An escape outside of brackets.
+    fn escape(&self, letter: char) -> Result<String> {
+        let word = format!("[\\w{}]", self.class("w"));
+        let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
+        Ok(match letter {
+            'w' | 's' | 'W' | 'S' => format!("[{}]", self.class_escape(letter)),
+            'm' => format!("(?<!{word})(?={word})"),
+            'M' => format!("(?<={word})(?!{word})"),
+            'y' => format!("(?:(?<!{word})(?={word})|(?<={word})(?!{word}))"),
+            'Y' => format!("(?:(?<={word})(?={word})|(?<!{word})(?!{word}))"),
+            '1'..='9' if self.ignores_case && self.letters.iter().any(has_both_cases) => {
+                return Err(not_yet("a back reference that ignores the case of letters beyond ASCII"));
+            }
+            _ => format!("\\{letter}"),
+        })
+    }
+
+    /// An escape as members of a bracket expression. A complement lists its members, because rupg's has all letters beyond ASCII.
+    fn class_escape(&self, letter: char) -> String {
+        let members = self.class(letter.encode_utf8(&mut [0; 4]));
+        let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
+        match letter {
+            'W' => format!(r"{}\u0001-/:-@\[-\^`-`{{-\u007f", others()),
+            'S' => format!(r"{}\u0001-\u0008\u000e-\u001f!-\u007f", others()),
+            _ => format!("{members}\\{letter}"),
+        }
+    }
+
+    /// The extended bracket expression at the beginning of a pattern, and its bytes there.
+    fn bracket(&self, pattern: &str) -> (String, usize) {
+        let start = 1 + usize::from(pattern.starts_with("[^"));
+        let (mut written, mut at) = (pattern[..start].to_owned(), start);
+        while at < pattern.len() {
+            let rest = &pattern[at..];
+            if at > start && rest.starts_with(']') {
+                return (written + "]", at + 1);
+            }
+            if let Some((name, _)) = rest.strip_prefix("[:").and_then(|class| class.split_once(":]")) {
+                written += &format!("{}[:{name}:]", self.class(name));
+                at += name.len() + 4;
+                continue;
+            }
+            let (first, mut length) = atom(rest, self.has_escapes);
+            let end = rest[length..].strip_prefix('-').filter(|end| !end.starts_with(']'));
+            match (first, end.map(|end| atom(end, self.has_escapes))) {
+                (Atom::Escape(letter), _) => written += &self.class_escape(letter),
+                (Atom::Letter(first), Some((Atom::Letter(last), more))) => {
+                    length += 1 + more;
+                    written.extend([&rest[..length], &self.other_cases(first, last)]);
+                }
+                (Atom::Letter(only), _) => written.extend([&rest[..length], &self.other_cases(only, only)]),
+            }
+            at += length;
+        }
+        (written, at)
+    }
+}

@@ -1,0 +1,31 @@
+//! The fields of a composite type, and of its text form (PostgreSQL manual, 8.16.6).
+
+use rupg_catalog::Column;
+use rupg_func::Session;
+
+/// The fields of a composite type; none for another type.
+pub(crate) fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Column> {
+    let row = rupg_analyze::types::row(rupg_func::base_type(of));
+    let relation = row.and_then(|row| session.catalog()?.relation(row.relid));
+    relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
+}
+
+/// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
+pub(crate) fn split_row(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
+    let (mut fields, mut is_quoted) = (vec![None::<String>], false);
+    loop {
+        match rest.next()? {
+            ')' if !is_quoted => return rest.next().is_none().then_some(fields),
+            ',' if !is_quoted => fields.push(None),
+            letter => {
+                let field = fields.last_mut()?.get_or_insert_default();
+                match letter {
+                    '\\' => field.push(rest.next()?),
+                    '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
+                    _ => field.push(letter),
+                }
+            }
+        }
+    }
+}

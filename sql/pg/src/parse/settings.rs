@@ -1,0 +1,123 @@
+//! SET and RESET where sqlparser does not read them: in definitions of roles, databases and functions, and for the session's roles.
+
+use rupg_common::Result;
+use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
+
+use crate::parse::parsed::{Parsed, not_yet, parse, quoted};
+
+/// A new value for a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The setting, in lower case. `None`: RESET ALL.
+    pub name: Option<String>,
+    /// The value. `None`: the default.
+    pub value: Option<String>,
+}
+
+impl Assignment {
+    /// 0A000 for FROM CURRENT.
+    pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
+        if set.kind == VariableSetKind::VAR_SET_CURRENT {
+            return Err(not_yet("SET … FROM CURRENT"));
+        }
+        let name = set.name.as_deref().map(str::to_ascii_lowercase);
+        let word = |node: &Node| match if let Node::A_Const(constant) = node { &constant.val } else { &None } {
+            Some(Node::String(schema)) if name.as_deref() == Some("search_path") => Ok(quoted(schema)),
+            Some(Node::String(text) | Node::Float(text)) => Ok(text.to_string()),
+            Some(Node::Integer(number)) => Ok(number.to_string()),
+            _ => Err(not_yet("this form of SET")),
+        };
+        let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
+        Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })
+    }
+}
+
+/// The names in a value of `search_path`.
+pub(crate) fn schemas_of(text: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let parts = text.split(|sign| {
+        is_quoted ^= sign == '"';
+        sign == ',' && !is_quoted
+    });
+    let name = |part: &str| match part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(inner) => inner.replace("\"\"", "\""),
+        None => part.to_owned(),
+    };
+    parts.map(str::trim).map(name).collect()
+}
+
+/// SET ROLE, SET SESSION AUTHORIZATION, and their forms with RESET.
+#[derive(Clone, Debug)]
+pub struct SetRole {
+    /// `role` or `session_authorization`.
+    pub setting: String,
+    /// The role. `None`: the default.
+    pub role: Option<String>,
+    /// SET LOCAL.
+    pub local: bool,
+    /// The command tag.
+    pub tag: &'static str,
+}
+
+impl SetRole {
+    /// Reads one statement; `None` for any other text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let Node::VariableSetStmt(set) = parse(text).ok()?.pop()?.node else { return None };
+        let Assignment { name, value } = Assignment::of(&set).ok()?;
+        let setting = name.filter(|name| name == "role" || name == "session_authorization")?;
+        let tag = if set.kind == VariableSetKind::VAR_RESET { "RESET" } else { "SET" };
+        Some(SetRole { setting, role: value, local: set.is_local, tag })
+    }
+}
+
+/// The transactions that a list of modes applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModeScope {
+    /// BEGIN or START TRANSACTION.
+    Begin,
+    /// SET TRANSACTION.
+    Transaction,
+    /// SET SESSION CHARACTERISTICS AS TRANSACTION.
+    Session,
+}
+
+/// A statement with transaction modes.
+///
+/// DEFERRABLE has no field. It waits for a safe snapshot, and a read-only serializable transaction of FlareDB always has one.
+#[derive(Clone, Debug)]
+pub struct TransactionModes {
+    /// The statement.
+    pub scope: ModeScope,
+    /// ISOLATION LEVEL, in lower case.
+    pub isolation: Option<String>,
+    /// READ ONLY, or READ WRITE with `false`.
+    pub read_only: Option<bool>,
+}
+
+impl TransactionModes {
+    /// `None` for another statement.
+    pub fn of(parsed: &Parsed) -> Option<Self> {
+        let begins = [TransactionStmtKind::TRANS_STMT_BEGIN, TransactionStmtKind::TRANS_STMT_START];
+        let (scope, list) = match &parsed.node {
+            Node::TransactionStmt(begin) if begins.contains(&begin.kind) => (ModeScope::Begin, &begin.options),
+            Node::VariableSetStmt(set) if set.kind == VariableSetKind::VAR_SET_MULTI => match set.name.as_deref()? {
+                "TRANSACTION" => (ModeScope::Transaction, &set.args),
+                "SESSION CHARACTERISTICS" => (ModeScope::Session, &set.args),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let mut modes = TransactionModes { scope, isolation: None, read_only: None };
+        for node in list.iter().flatten() {
+            let Node::DefElem(mode) = node else { return None };
+            let Some(Node::A_Const(value)) = &mode.arg else { return None };
+            match (mode.defname.as_deref()?, value.val.as_ref()?) {
+                ("transaction_isolation", Node::String(level)) => modes.isolation = Some(level.to_string()),
+                ("transaction_read_only", Node::Integer(flag)) => modes.read_only = Some(*flag != 0),
+                ("transaction_deferrable", _) => {}
+                _ => return None,
+            }
+        }
+        Some(modes)
+    }
+}

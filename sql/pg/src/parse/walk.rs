@@ -1,0 +1,106 @@
+//! Ways through a parsed statement and through an analysed one.
+
+use rupg_analyze::{ExprKind, Query, Relation, Write};
+use rupg_sql::nodes::Node;
+
+use crate::parse::lists::children;
+
+/// Calls `see` for every node of a parsed statement.
+pub(crate) fn each_node(node: &mut Node, see: &mut impl FnMut(&mut Node)) {
+    see(node);
+    let mut inner = Vec::new();
+    children(node, &mut inner);
+    inner.into_iter().for_each(|inner| each_node(inner, see));
+}
+
+/// The query and what hangs on it beside its expressions and FROM.
+pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query)) {
+    change(query);
+    for cte in &mut query.ctes {
+        each_query(&mut cte.query, change);
+    }
+    query.write.iter_mut().flat_map(clauses_mut).for_each(|part| each_query(part, change));
+}
+
+/// [`clauses`], to be changed.
+pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query> {
+    let update = write.on_conflict.iter_mut().filter_map(|conflict| conflict.update.as_deref_mut());
+    let when = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut *clause.query);
+    let check = write.view_check.iter_mut().map(|check| &mut *check.query);
+    write.returning.as_deref_mut().into_iter().chain(update).chain(when).chain(check)
+}
+
+/// The queries that check a write's rows against policies, with their names. Each is a write that never runs, and has one clause.
+pub(crate) fn row_checks(query: &Query) -> impl Iterator<Item = (&str, &Query)> {
+    let checks = query.ctes.iter().filter(|cte| cte.write.is_none() && cte.query.write.is_some());
+    checks.map(|cte| (cte.name.as_str(), &*cte.query))
+}
+
+/// The queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE, WITH CHECK OPTION. Their own relations are rows that are handed in.
+pub fn clauses(query: &Query) -> impl Iterator<Item = &Query> {
+    let write = query.write.iter();
+    write.flat_map(|write| {
+        let update = write.on_conflict.iter().filter_map(|conflict| conflict.update.as_deref());
+        let when = write.merge.iter().flat_map(|merge| &merge.clauses).map(|clause| &*clause.query);
+        let check = write.view_check.iter().map(|check| &*check.query);
+        write.returning.as_deref().into_iter().chain(update).chain(when).chain(check)
+    })
+}
+
+/// Calls `see` for a query and all that it consists of.
+pub fn visit(query: &Query, see: &mut impl FnMut(&Query)) {
+    see(query);
+    query.relations.iter().filter_map(|relation| relation.subquery.as_ref()).for_each(|inner| visit(inner, see));
+    for expr in query.exprs() {
+        let mut inner = Vec::new();
+        expr.find(0, &mut |expr, depth| {
+            // Those inside of subqueries are found there.
+            if let (ExprKind::SubLink(subquery), 0) = (&expr.kind, depth) {
+                inner.push(&subquery.query);
+            }
+            None::<()>
+        });
+        inner.into_iter().for_each(|inner| visit(inner, see));
+    }
+    query.ctes.iter().for_each(|cte| visit(&cte.query, see));
+    clauses(query).for_each(|part| visit(part, see));
+}
+
+/// Calls `change` for a query and all that it consists of, the outer ones first.
+pub(crate) fn visit_mut(query: &mut Query, change: &mut impl FnMut(&mut Query)) {
+    each_query(query, &mut |query| {
+        change(query);
+        query
+            .relations
+            .iter_mut()
+            .filter_map(|relation| relation.subquery.as_mut())
+            .for_each(|inner| visit_mut(inner, change));
+        for expr in query.exprs_mut() {
+            expr.each_mut(0, &mut |expr, depth| {
+                if let (ExprKind::SubLink(inner), 0) = (&mut expr.kind, depth) {
+                    visit_mut(&mut inner.query, change);
+                }
+                depth > 0
+            });
+        }
+    });
+}
+
+/// [`visit_mut`] up to the first error.
+pub(crate) fn try_visit_mut<E>(
+    query: &mut Query,
+    mut change: impl FnMut(&mut Query) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    visit_mut(query, &mut |query| {
+        if result.is_ok() {
+            result = change(query);
+        }
+    });
+    result
+}
+
+/// Every place of a statement that reads a relation.
+pub(crate) fn each_relation(query: &mut Query, change: &mut impl FnMut(&mut Relation)) {
+    visit_mut(query, &mut |query| query.relations.iter_mut().for_each(&mut *change));
+}

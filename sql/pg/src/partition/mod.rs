@@ -1,0 +1,4 @@
+//! Partitions and inheritance: members, routing and pruning.
+
+pub mod families;
+pub mod partition_bounds;

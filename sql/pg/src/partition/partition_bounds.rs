@@ -1,0 +1,248 @@
+//! The bounds of a table's partitions, and which partitions can have rows with given keys (manual, 5.11.4).
+
+use std::cmp::Ordering;
+
+use rupg_analyze::{Expr, ExprKind, Var, node};
+use rupg_catalog::{FIRST_NORMAL_OID, PartitionBound, RangeDatum};
+use rupg_common::{Error, Result};
+use rupg_types::{Value, oid};
+
+use crate::{
+    Names,
+    functions::operators::{Strategy, compare, order_class},
+};
+
+/// One level of a partitioned table.
+#[derive(Clone, Debug)]
+pub struct PartitionBounds {
+    /// The partition key. `Var::attnum` counts the table's visible columns from 1.
+    pub keys: Vec<Expr>,
+    /// The oids of the partitions in the order of their bounds, the default partition last.
+    pub partitions: Vec<u32>,
+    /// One for each of `partitions`.
+    bounds: Vec<Bound>,
+    /// The [`order_class`] of each key.
+    classes: Vec<u32>,
+    /// The keys have their default operator classes, and [`compare`] knows their values.
+    is_comparable: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Bound {
+    /// Ascending, NULL last.
+    List(Vec<Value>),
+    Range {
+        lower: Vec<Edge>,
+        upper: Vec<Edge>,
+    },
+    Hash {
+        modulus: u64,
+        remainder: u64,
+    },
+    Default,
+}
+
+/// One column of a place among the keys. Missing columns count as [`Edge::Min`].
+#[derive(Clone, Debug)]
+enum Edge {
+    Min,
+    Value(Value),
+    Max,
+}
+
+/// A test of one key of a partitioned table. With a NULL value, `=` means IS NULL and `<>` means IS NOT NULL.
+#[derive(Clone, Debug)]
+pub struct KeyTest {
+    /// Position in [`PartitionBounds::keys`].
+    pub key: usize,
+    /// How the key compares with `value`.
+    pub strategy: Strategy,
+    /// Of the key's [`order_class`].
+    pub value: Value,
+}
+
+fn constant(stored: &str) -> Result<Value> {
+    node::read(stored)?.as_const().cloned().ok_or_else(|| Error::internal("a partition's bound is no constant"))
+}
+
+impl Bound {
+    fn read(stored: &PartitionBound) -> Result<Bound> {
+        let edge = |datum: &RangeDatum| match datum {
+            RangeDatum::MinValue => Ok(Edge::Min),
+            RangeDatum::MaxValue => Ok(Edge::Max),
+            RangeDatum::Value(stored) => constant(stored).map(Edge::Value),
+        };
+        let edges = |all: &[RangeDatum]| all.iter().map(edge).collect::<Result<Vec<_>>>();
+        Ok(match stored {
+            PartitionBound::Default => Bound::Default,
+            PartitionBound::Hash { modulus, remainder } => Bound::Hash {
+                modulus: modulus.unsigned_abs().max(1).into(),
+                remainder: remainder.unsigned_abs().into(),
+            },
+            PartitionBound::List(all) => Bound::List(
+                all.iter().map(|one| one.as_deref().map_or(Ok(Value::Null), constant)).collect::<Result<_>>()?,
+            ),
+            PartitionBound::Range { lower, upper } => Bound::Range { lower: edges(lower)?, upper: edges(upper)? },
+        })
+    }
+}
+
+impl PartitionBounds {
+    /// Those of the table with this oid; `None` if it is not partitioned.
+    pub fn of(names: &Names, table: u32) -> Result<Option<Self>> {
+        let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
+        let Some(key) = &relation.partition_key else { return Ok(None) };
+        let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
+        let keys = Vec::from_iter(key.attrs.iter().filter_map(|&attnum| match relation.column(attnum) {
+            Some(column) => Some(Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty)),
+            None => exprs.next(),
+        }));
+        let mut this = PartitionBounds {
+            classes: keys.iter().map(|key| order_class(key.ty)).collect(),
+            keys,
+            partitions: Vec::new(),
+            bounds: Vec::new(),
+            is_comparable: key.classes.iter().all(|class| *class < FIRST_NORMAL_OID),
+        };
+        let mut all = Vec::new();
+        for child in names.catalog().partitions(table) {
+            let Some(partition) = &child.partition_of else { continue };
+            let mut bound = Bound::read(&partition.bound)?;
+            if let Bound::List(values) = &mut bound {
+                values.sort_by(|left, right| this.order(0, left, right));
+            }
+            this.is_comparable &= this.can_compare(&bound);
+            all.push((child.oid, bound));
+        }
+        all.sort_by(|(_, left), (_, right)| this.bound_order(left, right));
+        (this.partitions, this.bounds) = all.into_iter().unzip();
+        Ok(Some(this))
+    }
+
+    /// The partition at this position has a range of one key. Such partitions follow each other in that key's order.
+    pub fn is_key_range(&self, partition: usize) -> bool {
+        self.is_comparable && self.keys.len() == 1 && matches!(self.bounds[partition], Bound::Range { .. })
+    }
+
+    /// For each partition, whether it can have a row that meets all tests.
+    pub fn matching(&self, tests: &[KeyTest]) -> Vec<bool> {
+        match self.bounds.first().filter(|_| self.is_comparable && !tests.is_empty()) {
+            Some(Bound::List(_)) => self.matching_lists(tests),
+            Some(Bound::Range { .. }) => self.matching_ranges(tests),
+            Some(Bound::Hash { .. }) if let Some(hash) = self.hash(tests) => {
+                let has =
+                    |bound: &Bound| matches!(bound, Bound::Hash { modulus, remainder } if hash % modulus == *remainder);
+                self.bounds.iter().map(has).collect()
+            }
+            _ => vec![true; self.bounds.len()],
+        }
+    }
+
+    fn matching_lists(&self, tests: &[KeyTest]) -> Vec<bool> {
+        let meets = |value: &Value, test: &KeyTest| {
+            (!value.is_null() || test.value.is_null()) && test.strategy.accepts(self.order(0, value, &test.value))
+        };
+        let has = |bound: &Bound, tests: &[KeyTest]| matches!(bound, Bound::List(all) if all.iter().any(|value| tests.iter().all(|test| meets(value, test))));
+        let is_listed = |test: &KeyTest| self.bounds.iter().any(|bound| has(bound, std::slice::from_ref(test)));
+        let matches = |bound: &Bound| match bound {
+            Bound::Default => !equality(tests, 0).is_some_and(is_listed),
+            list => has(list, tests),
+        };
+        self.bounds.iter().map(matches).collect()
+    }
+
+    fn matching_ranges(&self, tests: &[KeyTest]) -> Vec<bool> {
+        if tests.iter().any(|test| test.value.is_null() && test.strategy == Strategy::Equal) {
+            return self.bounds.iter().map(|bound| matches!(bound, Bound::Default)).collect();
+        }
+        let fixed = (0..self.keys.len()).map_while(|key| Some(Edge::Value(equality(tests, key)?.value.clone())));
+        let fixed = Vec::from_iter(fixed);
+        let [mut low, mut high] = [Edge::Min, Edge::Max].map(|edge| [&fixed[..], &[edge]].concat());
+        for test in tests.iter().filter(|test| test.key == fixed.len() && test.strategy != Strategy::NotEqual) {
+            let is_lower = test.strategy.is_lower_bound();
+            let rest = if is_lower == test.strategy.is_inclusive() { Edge::Min } else { Edge::Max };
+            let place = [&fixed[..], &[Edge::Value(test.value.clone()), rest]].concat();
+            if is_lower && self.place_order(&place, &low).is_gt() {
+                low = place;
+            } else if !is_lower && self.place_order(&place, &high).is_lt() {
+                high = place;
+            }
+        }
+        // The keys from `low` up to here all belong to partitions with ranges.
+        let mut covered = &low;
+        let mut matches = Vec::with_capacity(self.bounds.len());
+        for bound in &self.bounds {
+            let Bound::Range { lower, upper } = bound else {
+                let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
+                matches.push(may_be_null || self.place_order(covered, &high).is_lt());
+                continue;
+            };
+            let overlaps = self.place_order(&low, upper).is_lt() && self.place_order(lower, &high).is_lt();
+            if overlaps && self.place_order(lower, covered).is_le() {
+                covered = upper;
+            }
+            matches.push(overlaps);
+        }
+        matches
+    }
+
+    /// `None` unless the tests fix all keys. Equal numbers of different widths have one hash.
+    fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
+        let typed = |(key, class): (usize, &u32)| {
+            let value = equality(tests, key)?.value.clone();
+            let of = match value {
+                Value::Int2(_) => oid::INT2,
+                Value::Int4(_) => oid::INT4,
+                Value::Float4(_) => oid::FLOAT4,
+                _ => *class,
+            };
+            Some((of, value))
+        };
+        rupg_func::partition_hash(&self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
+    }
+
+    fn can_compare(&self, bound: &Bound) -> bool {
+        let knows = |key: usize, value: &Value| value.is_null() || compare(self.classes[key], value, value).is_some();
+        let knows_edge = |(key, edge): (usize, &Edge)| !matches!(edge, Edge::Value(value) if !knows(key, value));
+        match bound {
+            Bound::List(values) => values.iter().all(|value| knows(0, value)),
+            Bound::Range { lower, upper } => lower.iter().enumerate().chain(upper.iter().enumerate()).all(knows_edge),
+            Bound::Hash { .. } | Bound::Default => true,
+        }
+    }
+
+    /// NULL is the greatest value.
+    fn order(&self, key: usize, left: &Value, right: &Value) -> Ordering {
+        if left.is_null() || right.is_null() {
+            return left.is_null().cmp(&right.is_null());
+        }
+        compare(self.classes[key], left, right).unwrap_or(Ordering::Equal)
+    }
+
+    fn place_order(&self, left: &[Edge], right: &[Edge]) -> Ordering {
+        let decide = |key: usize| match (left.get(key).unwrap_or(&Edge::Min), right.get(key).unwrap_or(&Edge::Min)) {
+            (Edge::Value(left), Edge::Value(right)) => Some(self.order(key, left, right)).filter(|order| order.is_ne()),
+            (Edge::Min, Edge::Min) | (Edge::Max, Edge::Max) => Some(Ordering::Equal),
+            (Edge::Min, _) | (_, Edge::Max) => Some(Ordering::Less),
+            _ => Some(Ordering::Greater),
+        };
+        (0..=self.keys.len()).find_map(decide).unwrap_or(Ordering::Equal)
+    }
+
+    fn bound_order(&self, left: &Bound, right: &Bound) -> Ordering {
+        match (left, right) {
+            (Bound::List(left), Bound::List(right)) => {
+                left.first().zip(right.first()).map_or(Ordering::Equal, |(left, right)| self.order(0, left, right))
+            }
+            (Bound::Range { lower, .. }, Bound::Range { lower: other, .. }) => self.place_order(lower, other),
+            (Bound::Hash { modulus, remainder }, Bound::Hash { modulus: other, remainder: rest }) => {
+                (modulus, remainder).cmp(&(other, rest))
+            }
+            _ => matches!(left, Bound::Default).cmp(&matches!(right, Bound::Default)),
+        }
+    }
+}
+
+fn equality(tests: &[KeyTest], key: usize) -> Option<&KeyTest> {
+    tests.iter().find(|test| test.key == key && test.strategy == Strategy::Equal)
+}

@@ -1,0 +1,33 @@
+//! Compares analysed statements, so that a cache can prove that one may stand for another.
+
+use rupg_analyze::{ExprKind, Query};
+use rupg_types::Value;
+
+use crate::{parse::walk::visit_mut, query::statement::Statement};
+
+impl Statement {
+    /// Whether this statement with `values` for its first parameters is `other`. The tokens of both texts must start at the same places.
+    pub fn is_instance(&self, values: &[Value], other: &Statement) -> bool {
+        with_values(self.query().clone(), values) == with_values(other.query().clone(), &[])
+    }
+}
+
+/// The query with constants for its parameters, and without what no plan is made from.
+fn with_values(mut query: Query, values: &[Value]) -> Query {
+    visit_mut(&mut query, &mut |query| {
+        (query.params, query.shown) = (Vec::new(), None);
+        query.write.iter_mut().for_each(|write| write.recheck = None);
+        for expr in query.exprs_mut() {
+            expr.each_mut(0, &mut |expr, _| {
+                if let ExprKind::Param(number) = expr.kind
+                    && let Some(value) = values.get(number - 1)
+                {
+                    expr.kind = ExprKind::Const(value.clone());
+                }
+                expr.location = None;
+                false
+            });
+        }
+    });
+    query
+}

@@ -1,0 +1,5 @@
+//! Analysed statements as data.
+
+pub(crate) mod instance;
+pub mod statement;
+pub mod system;

@@ -1,0 +1,201 @@
+//! An analysed statement: what it reads, writes and gives.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use rupg_analyze::Query;
+use rupg_common::{Error, Result};
+use rupg_types::Value;
+
+use crate::{
+    Names, extensions,
+    oids::object_of,
+    parse::{
+        parsed::WriteKind,
+        walk::{row_checks, visit},
+    },
+};
+
+/// Rows of values.
+pub type Rows = Vec<Vec<Value>>;
+
+/// An analysed statement: every name resolved, every type decided.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    pub(crate) query: Query,
+    pub(crate) names: Arc<Names>,
+    /// A privilege that the user lacks. PostgreSQL prepares such a statement and refuses to run it.
+    pub(crate) refusal: Option<Error>,
+}
+
+/// A check of rows against the policies of their table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowCheck {
+    /// The new rows of an insert.
+    Inserted,
+    /// The new rows of an update.
+    Updated,
+    /// The old rows that MERGE or ON CONFLICT is about to update.
+    BeforeUpdate,
+    /// The rows that MERGE is about to delete.
+    BeforeDelete,
+}
+
+impl RowCheck {
+    /// This check of a write. Relation 0 is the row, each target is a condition, and a target's name is the message of its 42501.
+    pub fn of(self, write: &Query) -> Option<&Query> {
+        row_checks(write).find(|(name, _)| *name == self.name())?.1.write.as_ref()?.returning.as_deref()
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            RowCheck::Inserted => "\0inserted",
+            RowCheck::Updated => "\0updated",
+            RowCheck::BeforeUpdate => "\0before update",
+            RowCheck::BeforeDelete => "\0before delete",
+        }
+    }
+}
+
+/// A column of a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Column {
+    /// As the client sees it.
+    pub name: String,
+    /// `pg_type.oid`.
+    pub oid: u32,
+    /// `atttypmod`, −1 without.
+    pub type_mod: i32,
+    /// Of a plain column of a table: the table's oid in [`Names`], and the column's position from 0.
+    pub origin: Option<(u32, usize)>,
+}
+
+impl Statement {
+    /// 42501 when the user that the statement was analysed for may not run it.
+    pub fn check_privileges(&self) -> Result<()> {
+        self.refusal.clone().map_or(Ok(()), Err)
+    }
+
+    /// The query tree.
+    pub fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// Types of the parameters.
+    pub fn parameters(&self) -> &[u32] {
+        &self.query.params
+    }
+
+    /// The result's columns: those of the query, or of RETURNING.
+    pub fn columns(&self) -> Vec<Column> {
+        let targets = match &self.query.write {
+            None => &self.query.targets,
+            Some(write) => match &write.returning {
+                Some(returning) => &returning.targets,
+                None => return Vec::new(),
+            },
+        };
+        let column = |target: &rupg_analyze::Target| Column {
+            name: target.name.clone(),
+            oid: target.expr.ty,
+            type_mod: target.expr.typmod,
+            origin: target.origin.and_then(|(table, at)| Some((table, usize::try_from(at - 1).ok()?))),
+        };
+        targets.iter().filter(|target| !target.junk).map(column).collect()
+    }
+
+    /// Types of the columns of its result.
+    pub fn types(&self) -> impl Iterator<Item = u32> {
+        self.columns().into_iter().map(|column| column.oid)
+    }
+
+    /// Oids of the relations it names, the one it writes included.
+    pub fn relations(&self) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        visit(&self.query, &mut |query| {
+            let tables = query.relations.iter().filter(|relation| relation.subquery.is_none() && relation.oid != 0);
+            found.extend(tables.map(|relation| relation.oid));
+            found.extend(query.write.as_ref().map(|write| write.table));
+        });
+        found
+    }
+
+    /// Oids of the tables, views, sequences and functions that it names, itself or through views.
+    pub fn named_objects(&self) -> BTreeSet<u32> {
+        let mut found = self.relations();
+        visit(&self.query, &mut |query| found.extend(query.relations.iter().map(|relation| relation.oid)));
+        found.extend(&self.query.funcs);
+        found.remove(&0);
+        found
+    }
+
+    /// It has a locking clause somewhere.
+    pub fn locks_rows(&self) -> bool {
+        !self.locked_tables().is_empty()
+    }
+
+    /// The oids of the relations that its locking clauses cover; 0 for a subquery.
+    pub fn locked_tables(&self) -> Vec<u32> {
+        let mut tables = Vec::new();
+        visit(&self.query, &mut |query| {
+            tables.extend(query.row_marks.iter().map(|mark| query.relations[mark.relation].oid))
+        });
+        tables
+    }
+
+    /// Oids of the relations whose rows it writes or locks.
+    pub fn written_or_locked(&self) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        visit(&self.query, &mut |query| {
+            let marked = query.row_marks.iter().filter_map(|mark| query.relations.get(mark.relation));
+            found.extend(marked.map(|relation| relation.oid));
+            found.extend(query.write.as_ref().map(|write| write.table));
+        });
+        found
+    }
+
+    /// Names of the functions that it calls.
+    pub fn functions(&self) -> impl Iterator<Item = &'static str> {
+        let name = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).map(|row| row.name);
+        self.query.funcs.iter().filter_map(name)
+    }
+
+    /// Some function that it calls gives another value each time, or does more than compute.
+    pub fn is_volatile(&self) -> bool {
+        let volatile = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).is_some_and(|row| row.volatile == b'v');
+        self.query.funcs.iter().any(volatile)
+    }
+
+    /// It calls functions that users have made, those of extensions aside.
+    pub fn calls_users(&self) -> bool {
+        self.query.funcs.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
+    }
+
+    /// It calls a built-in function that is not IMMUTABLE. PostgreSQL inlines `text || anynonarray` before it decides.
+    pub fn is_mutable(&self) -> bool {
+        let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
+        called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
+    }
+
+    /// PostgreSQL's name of a statement that writes or locks rows.
+    pub fn writing_command(&self) -> Option<&'static str> {
+        use rupg_sql::nodes::LockClauseStrength as Lock;
+        let lock = self.query.row_marks.first().map(|mark| crate::compat::wait_policy::split(mark.strength).0);
+        Some(match (self.query.write.as_ref().map(|write| write.kind), lock) {
+            (Some(WriteKind::Insert), _) => "INSERT",
+            (Some(WriteKind::Update), _) => "UPDATE",
+            (Some(WriteKind::Delete), _) => "DELETE",
+            (Some(WriteKind::Merge), _) => "MERGE",
+            (None, Some(Lock::LCS_FORKEYSHARE)) => "SELECT FOR KEY SHARE",
+            (None, Some(Lock::LCS_FORSHARE)) => "SELECT FOR SHARE",
+            (None, Some(Lock::LCS_FORNOKEYUPDATE)) => "SELECT FOR NO KEY UPDATE",
+            (None, Some(_)) => "SELECT FOR UPDATE",
+            (None, None) if self.query.ctes.iter().any(|cte| cte.write.is_some()) => "SELECT",
+            (None, None) => return None,
+        })
+    }
+
+    /// What its names mean.
+    pub fn names(&self) -> &Arc<Names> {
+        &self.names
+    }
+}

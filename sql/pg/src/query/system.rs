@@ -1,0 +1,248 @@
+//! PostgreSQL's own tables in the statements of functions.
+//!
+//! rupg has rows of its own for `pg_class` and the others, which know nothing of FlareDB. So each such table in an
+//! analysed statement becomes a table like a user's, with the same columns: its rows come from outside like all rows.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
+use rupg_catalog::{Column, FIRST_NORMAL_OID, NewRelation};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin::{self, Named};
+use rupg_sql::nodes::{Alias, Node, RangeSubselect};
+
+use rupg_types::Value;
+
+use crate::{
+    Names,
+    catalog::{relations, relations::SystemRelation, views},
+    oids,
+    oids::{INFORMATION_SCHEMA_NAME, OWN, OWNER, PG_CATALOG, is_system},
+    parse::{
+        parsed::parse,
+        walk::{each_node, each_query, each_relation},
+    },
+};
+
+/// The number of the column that says which table a row is of.
+const TABLE_OID: i16 = -6;
+/// `pg_proc.oid` of `oidsmaller`.
+const OID_SMALLER: u32 = 1966;
+
+fn schema_of(namespace: u32) -> &'static str {
+    if namespace == PG_CATALOG { "pg_catalog" } else { "information_schema" }
+}
+
+/// `pg_class.oid` of a system table, as statements see it.
+pub(crate) fn shown_oid(oid: u32) -> u32 {
+    let place = oids::system_place(oid).unwrap_or(0);
+    match place.checked_sub(OWN) {
+        Some(at) => relations::all().get(at as usize).map_or(0, |relation| relation.oid),
+        None if place < FIRST_NORMAL_OID => place,
+        None => 0,
+    }
+}
+
+/// `tableoid` of a system table's rows is that of PostgreSQL.
+pub(crate) fn settle_table_oids(query: &mut Query) {
+    each_query(query, &mut table_oids);
+}
+
+fn table_oids(query: &mut Query) {
+    let oids: Vec<u32> = query.relations.iter().map(|relation| relation.oid).collect();
+    if oids.iter().any(|oid| is_system(*oid)) {
+        query.each_expr_mut(0, &mut |expr, depth| {
+            expr.each_mut(depth, &mut |expr, depth| {
+                if let ExprKind::Var(var) = &expr.kind
+                    && (var.attnum, var.levels_up) == (TABLE_OID, depth)
+                    && let Some(oid) = oids.get(var.relation).filter(|oid| is_system(**oid))
+                {
+                    // That of rupg is greater; of a row that an outer join has not found it is NULL.
+                    let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
+                    let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
+                    expr.kind =
+                        ExprKind::Func(Func { oid, args, form: FuncForm::Call, variadic: false, retset: false });
+                    return true;
+                }
+                false
+            });
+        });
+    }
+    for relation in &mut query.relations {
+        if let Some(inner) = &mut relation.subquery {
+            settle_table_oids(inner);
+        }
+    }
+    for expr in query.exprs_mut() {
+        expr.each_mut(0, &mut |expr, depth| {
+            if let (ExprKind::SubLink(inner), 0) = (&mut expr.kind, depth) {
+                settle_table_oids(&mut inner.query);
+            }
+            false
+        });
+    }
+}
+
+/// Functions in FROM whose rows or columns rupg has otherwise, each with the query that takes its place.
+const AS_QUERIES: [(&str, &str); 3] = [
+    ("pg_show_all_settings", "TABLE pg_catalog.pg_settings"),
+    ("pg_available_extensions", "SELECT name, default_version, comment FROM pg_catalog.pg_available_extensions"),
+    (
+        "pg_available_extension_versions",
+        "SELECT name, version, superuser, trusted, relocatable, schema, requires, comment FROM pg_catalog.pg_available_extension_versions",
+    ),
+];
+
+fn query_for_function(node: &mut Node) {
+    if let Node::RangeFunction(from) = node
+        && let [Some(Node::List(call))] = &from.functions[..]
+        && let Some(Some(Node::FuncCall(call))) = call.first()
+        && let (Some(Some(Node::String(called))), false) = (call.funcname.last(), from.ordinality)
+        && let Some((name, query)) = AS_QUERIES.into_iter().find(|(name, _)| *name == &**called)
+    {
+        let alias =
+            from.alias.take().or_else(|| Some(Box::new(Alias { aliasname: Some(name.into()), ..Alias::default() })));
+        let subquery = parse(query).ok().and_then(|mut all| Some(all.pop()?.node));
+        *node = Node::RangeSubselect(Box::new(RangeSubselect { subquery, alias, lateral: false }));
+    }
+}
+
+/// Has a parsed statement read PostgreSQL's relations as they are in version 15: what its names mean then.
+pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Names>> {
+    let mut queries = BTreeSet::new();
+    each_node(node, &mut |node| {
+        if let Node::CommonTableExpr(query) = node {
+            queries.extend(query.ctename.as_deref().map(str::to_owned));
+        }
+    });
+    each_node(node, &mut query_for_function);
+    let mut found = BTreeSet::new();
+    each_node(node, &mut |node| match node {
+        Node::RangeVar(relation) => {
+            let (schema, Some(name)) = (relation.schemaname.as_deref(), relation.relname.as_deref()) else { return };
+            let at = relations::place_inside(schema, name).filter(|_| schema.is_some() || !queries.contains(name));
+            if let Some(at) = at {
+                relation.schemaname = Some(relations::INSIDE.into());
+                found.insert(at);
+            }
+        }
+        // With its schema before it.
+        Node::ColumnRef(column) => {
+            if let [Some(Node::String(schema)), Some(Node::String(relation)), _, ..] = &mut column.fields[..]
+                && relations::place_inside(Some(schema), relation).is_some()
+            {
+                *schema = relations::INSIDE.into();
+            }
+        }
+        _ => {}
+    });
+    if found.is_empty() {
+        return Ok(names);
+    }
+    let mut names = Arc::unwrap_or_clone(names);
+    found.into_iter().try_for_each(|at| names.add_own(at))?;
+    Ok(Arc::new(names))
+}
+
+/// Has a query read them from outside: the names that know them.
+pub(crate) fn put_in(query: &mut Query, names: &Arc<Names>) -> Result<Arc<Names>> {
+    let mut found: Vec<(u32, Vec<Column>)> = Vec::new();
+    each_relation(query, &mut |relation| {
+        let plain = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
+        if plain && relation.cte.is_none() && (1..FIRST_NORMAL_OID).contains(&relation.oid) {
+            if !found.iter().any(|(known, _)| *known == relation.oid) {
+                let column = |column: &rupg_analyze::Column| Column::new(column.name.as_str(), column.ty, -1, 0);
+                found.push((relation.oid, relation.columns.iter().map(column).collect()));
+            }
+            relation.oid = oids::system(relation.oid);
+        }
+    });
+    if found.is_empty() {
+        return Ok(Arc::clone(names));
+    }
+    let mut names = Names::clone(names);
+    for (oid, columns) in found {
+        let Some(row) = builtin::named(Named::Class).iter().find(|row| row.oid == oid) else { continue };
+        names.add_system(oids::system(oid), (APART, schema_of(row.namespace), row.name), columns)?;
+    }
+    Ok(Arc::new(names))
+}
+
+/// A schema that no statement can name.
+const APART: &str = "system tables";
+
+fn column((name, oid): &(&str, u32)) -> Column {
+    Column::new(*name, *oid, -1, builtin::type_by_oid(*oid).map_or(0, |row| row.collation))
+}
+
+impl Names {
+    /// Adds a table of FlareDB's own.
+    pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
+        let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
+        self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
+    }
+
+    /// Adds the schema of FlareDB's own views and functions, unless a schema has its name.
+    pub fn add_own_schema(&mut self, name: &str) -> Result<()> {
+        let others = self.catalog().next_oid();
+        self.catalog_mut().set_next_oid(oids::FLAREDB);
+        self.system_schema(name)?;
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
+    }
+
+    /// Adds a relation of PostgreSQL 15 that rupg does not have, with all that it is made of. Nothing happens where there is none of the
+    /// name.
+    pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
+        relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
+    }
+
+    fn system_views(&self) -> u32 {
+        let first = oids::system(FIRST_NORMAL_OID);
+        self.catalog().relations().filter(|relation| relation.oid >= first).count() as u32
+    }
+
+    /// Adds the relation of PostgreSQL 15 with this place among all.
+    pub(crate) fn add_own(&mut self, place: usize) -> Result<()> {
+        let SystemRelation { schema, name, columns, .. } = &relations::all()[place];
+        let oid = oids::system(OWN + place as u32);
+        if self.catalog().relation(oid).is_some() {
+            return Ok(());
+        }
+        let columns = columns.iter().map(column).collect();
+        let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
+        let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
+        view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
+        // The tables of version 15 before those of rupg.
+        let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
+        let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
+        let namespace = self.system_schema(inside)?;
+        let others = self.catalog().next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid);
+        let new = NewRelation { namespace, name: (*name).to_owned(), owner: OWNER, columns };
+        catalog.create_view(new, view.text.clone(), path, &[])?;
+        catalog.set_next_oid(others);
+        Ok(())
+    }
+
+    /// `pg_namespace.oid` of a schema of system tables, which is made where it is missing.
+    fn system_schema(&mut self, name: &str) -> Result<u32> {
+        match self.catalog().schema_by_name(name) {
+            _ if name == relations::PG_CATALOG => Ok(PG_CATALOG),
+            Some(known) => Ok(known.oid),
+            None => self.catalog_mut().create_schema(name, OWNER),
+        }
+    }
+
+    fn add_system(&mut self, oid: u32, (inside, schema, name): (&str, &str, &str), columns: Vec<Column>) -> Result<()> {
+        let namespace = self.system_schema(inside)?;
+        let others = self.catalog().next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid);
+        catalog.create_table(NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns })?;
+        catalog.set_next_oid(others);
+        self.call(oid, schema, name);
+        Ok(())
+    }
+}

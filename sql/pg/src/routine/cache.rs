@@ -1,0 +1,246 @@
+//! What a session keeps of its functions: compiled bodies, and analysed statements with their plans.
+//!
+//! A session has a thread of its own, so the cache belongs to the thread. It has one [`Routines`] for the names of each recent caller.
+
+use std::{
+    any::Any,
+    cell::{Cell, OnceCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
+
+use rupg_analyze::Query;
+use rupg_common::{Error, Result};
+use rupg_func::Session;
+use rupg_pgcatalog::builtin;
+
+use crate::{
+    Names, Statement,
+    analyze::{fold, sql_body::SqlBody},
+    catalog::{authority::Authority, types},
+    eval::Scalar,
+    functions::host::{NestedStatement, StatementHost},
+    oids,
+    runtime::Runtime,
+    tree,
+};
+
+/// Callers whose functions a session keeps. Statements that name the same objects count as one.
+const MAX_ROUTINES: usize = 64;
+/// Combinations of catalog, user and search path for one caller. SECURITY DEFINER and SET clauses alternate between a few.
+const MAX_VIEWS: usize = 6;
+/// Statements of one view. EXECUTE may bring a new one each time.
+const MAX_STATEMENTS: usize = 512;
+/// Nested calls that share a call stack of rupg's interpreter, which refuses more than 100.
+const CALLS_PER_STACK: usize = 64;
+
+thread_local! {
+    /// The most recently used is the first.
+    static RECENT: RefCell<Vec<Rc<Routines>>> = const { RefCell::new(Vec::new()) };
+    static GENERATION: Cell<u64> = const { Cell::new(0) };
+}
+
+pub(super) fn clear() {
+    drop(RECENT.take());
+}
+
+/// The functions that statements with the same names call, directly or not.
+pub(super) struct Routines {
+    callers_names: Arc<Names>,
+    /// Texts that name what no function's body names: the code of DO, and words of dynamic statements.
+    texts: RefCell<BTreeSet<String>>,
+    /// The most recently used is the first.
+    views: RefCell<Vec<Rc<CatalogView>>>,
+    compiled: RefCell<BTreeMap<usize, Rc<rupg_plpgsql::Cache>>>,
+}
+
+/// One version of the catalog as one user sees it with one search path, and what was analysed there.
+pub(super) struct CatalogView {
+    viewer: Viewer,
+    pub names: Arc<Names>,
+    /// Unique in the thread.
+    pub generation: u64,
+    /// The statements of PL/pgSQL, by the address of the interpreter's plan and the hash of a dynamic statement's text.
+    statements: RefCell<BTreeMap<(usize, u64), Rc<PlpgsqlStatement>>>,
+    pub sql_functions: RefCell<Vec<Rc<SqlFunction>>>,
+}
+
+/// What a view is recognised by.
+enum Viewer {
+    Session(Arc<dyn Authority>),
+    /// The search path, where there is no session.
+    Path(Vec<String>),
+}
+
+/// A statement that the interpreter has handed over. Addresses are reused, so it keeps what proves that a plan is still the same.
+pub(super) struct PlpgsqlStatement {
+    pub query: Query,
+    /// It shows the wait policies and the kind of statement, which the query lacks. `None` where neither matters.
+    pub call_stack: Option<String>,
+    /// How many rows the interpreter uses at most.
+    pub row_limit: Option<u64>,
+    pub prepared: Rc<PreparedStatement>,
+}
+
+/// A function in SQL, for arguments of some types.
+pub(super) struct SqlFunction {
+    pub oid: u32,
+    pub types: Vec<u32>,
+    pub body: SqlBody,
+    /// `statement_timestamp()` of its first call.
+    pub statement_start: i64,
+    /// Each is analysed when it first runs.
+    pub statements: Vec<OnceCell<Rc<PreparedStatement>>>,
+}
+
+/// A statement of a function, ready to run.
+pub(super) struct PreparedStatement {
+    pub nested: NestedStatement,
+    /// The select list of a statement that is nothing else. It needs no executor.
+    pub expressions: Option<Vec<Scalar>>,
+    /// The types of the result's columns.
+    pub types: Vec<u32>,
+    /// The command, if only a VOLATILE function may run it.
+    pub writing_command: Option<&'static str>,
+}
+
+impl PreparedStatement {
+    pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+        let query = statement.query();
+        let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
+        let expressions =
+            tree::is_select_list(query).then(|| query.targets.iter().map(compile).collect()).transpose()?;
+        let is_call = query.funcs.iter().any(|oid| builtin::proc_by_oid(*oid).is_some_and(|row| row.kind == b'p'));
+        Ok(Rc::new(PreparedStatement {
+            expressions,
+            types: statement.types().collect(),
+            writing_command: statement.writing_command().or(is_call.then_some("CALL")),
+            nested: NestedStatement { statement, plans: OnceCell::new() },
+        }))
+    }
+}
+
+/// Moves the first entry that fits to the front.
+fn promote<T>(entries: &mut [Rc<T>], fits: impl Fn(&T) -> bool) -> Option<Rc<T>> {
+    let at = entries.iter().position(|entry| fits(entry))?;
+    entries[..=at].rotate_right(1);
+    entries.first().cloned()
+}
+
+fn push_front<T>(entries: &mut Vec<Rc<T>>, entry: &Rc<T>, capacity: usize) {
+    entries.truncate(capacity - 1);
+    entries.insert(0, Rc::clone(entry));
+}
+
+impl Routines {
+    /// Those of a caller. Without a session they last as long as the caller's runtime.
+    pub(super) fn of(caller: &Runtime<'_>) -> Result<Rc<Self>> {
+        let names = caller.shared_names()?;
+        let routines = caller.routines.get_or_init(|| -> Rc<dyn Any> {
+            if caller.host().statements().is_none() {
+                return Routines::new(names);
+            }
+            RECENT.with_borrow_mut(|recent| {
+                promote(recent, |known| known.serve(names)).unwrap_or_else(|| {
+                    let routines = Routines::new(names);
+                    push_front(recent, &routines, MAX_ROUTINES);
+                    routines
+                })
+            })
+        });
+        Rc::clone(routines).downcast().map_err(|_| Error::internal("a runtime has a foreign cache of functions"))
+    }
+
+    fn new(names: &Arc<Names>) -> Rc<Self> {
+        let callers_names = Arc::clone(names);
+        Rc::new(Routines {
+            callers_names,
+            texts: RefCell::default(),
+            views: RefCell::default(),
+            compiled: RefCell::default(),
+        })
+    }
+
+    /// The statements of a function share the routines of that function.
+    fn serve(&self, names: &Arc<Names>) -> bool {
+        Arc::ptr_eq(&self.callers_names, names)
+            || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
+    }
+
+    /// Has later views know what these texts name.
+    pub(super) fn cover(&self, texts: impl IntoIterator<Item = String>) {
+        for text in texts {
+            if self.texts.borrow_mut().insert(text) {
+                self.views.borrow_mut().clear();
+            }
+        }
+    }
+
+    /// The view of the session as it is now.
+    pub(super) fn view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
+        let viewer = runtime.host().authority().map_or_else(|| Viewer::Path(runtime.schemas()), Viewer::Session);
+        let is_same = |view: &CatalogView| match (&view.viewer, &viewer) {
+            (Viewer::Session(known), Viewer::Session(now)) => Arc::ptr_eq(known, now),
+            (Viewer::Path(known), Viewer::Path(now)) => known == now,
+            _ => false,
+        };
+        if let Some(view) = promote(&mut self.views.borrow_mut(), is_same) {
+            return Ok(view);
+        }
+        let mut names = Arc::clone(&self.callers_names);
+        if let (Some(session), Viewer::Session(authority)) = (runtime.host().statements(), &viewer) {
+            names = self.current_names(session)?;
+            authority.role_names().install();
+            // The thread must forget what has been dropped.
+            types::use_names(&names);
+        }
+        let generation = GENERATION.replace(GENERATION.get() + 1);
+        let view = Rc::new(CatalogView {
+            viewer,
+            names,
+            generation,
+            statements: RefCell::default(),
+            sql_functions: RefCell::default(),
+        });
+        push_front(&mut self.views.borrow_mut(), &view, MAX_VIEWS);
+        Ok(view)
+    }
+
+    /// A function that takes any type also needs the caller's row types of system tables, and the names for its values of `regclass`.
+    fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<Names>> {
+        let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
+        let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
+        let takes_any_type = callers.functions().any(|function| function.argtypes.iter().any(is_open));
+        let relations = || callers.relations().filter(|_| takes_any_type);
+        texts.extend(relations().any(|relation| relation.columns.is_empty()).then(|| "regclass".to_owned()));
+        let mut names = session.routine_names(&self.callers_names, &texts)?;
+        for place in relations().filter_map(|relation| oids::system_place(relation.oid)?.checked_sub(oids::OWN)) {
+            if (place as usize) < crate::catalog::relations::all().len() {
+                let names = Arc::make_mut(&mut names);
+                names.add_own(place as usize)?;
+                names.forget_types();
+            }
+        }
+        Ok(names)
+    }
+
+    /// The compiled functions in PL/pgSQL for a call at this depth.
+    pub(super) fn compiled(&self, depth: usize) -> Rc<rupg_plpgsql::Cache> {
+        Rc::clone(self.compiled.borrow_mut().entry(depth / CALLS_PER_STACK).or_default())
+    }
+}
+
+impl CatalogView {
+    pub(super) fn statement(&self, key: (usize, u64), query: &Query) -> Option<Rc<PlpgsqlStatement>> {
+        self.statements.borrow().get(&key).filter(|known| known.query == *query).cloned()
+    }
+
+    pub(super) fn keep_statement(&self, key: (usize, u64), statement: PlpgsqlStatement) {
+        let mut statements = self.statements.borrow_mut();
+        if statements.len() >= MAX_STATEMENTS {
+            statements.clear();
+        }
+        statements.insert(key, Rc::new(statement));
+    }
+}

@@ -1,0 +1,159 @@
+//! One running call of a function: it follows the changes of the catalog, and runs the function's statements.
+
+use std::{
+    cell::{OnceCell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
+
+use rupg_common::Result;
+use rupg_func::Session;
+use rupg_types::Value;
+
+use super::cache::{CatalogView, PreparedStatement, Routines};
+use crate::{
+    CallScope, Facts, Parsed, Rows, Statement, catalog::facts::User, eval::RowEnvironment,
+    functions::host::StatementHost, parse::parsed::not_yet, runtime::Runtime,
+};
+
+pub(super) struct Frame<'a> {
+    pub routines: Rc<Routines>,
+    view: RefCell<Rc<CatalogView>>,
+    runtimes: RuntimeChain<'a>,
+}
+
+/// A runtime for each version of the names. rupg's interpreter borrows them, so all stay until the call ends.
+struct RuntimeChain<'a> {
+    runtime: Runtime<'a>,
+    next: OnceCell<Box<RuntimeChain<'a>>>,
+}
+
+impl<'a> Frame<'a> {
+    /// `code` is a body that the catalog does not have.
+    pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope, code: Option<&str>) -> Result<Self> {
+        let routines = Routines::of(caller)?;
+        routines.cover(code.map(|code| format!("DO {code}")));
+        let view = routines.view(caller)?;
+        let runtime = caller.for_body(&view.names, scope, Rc::<Routines>::clone(&routines));
+        Ok(Frame { routines, view: RefCell::new(view), runtimes: RuntimeChain { runtime, next: OnceCell::new() } })
+    }
+
+    fn last(&self) -> &RuntimeChain<'a> {
+        std::iter::successors(Some(&self.runtimes), |link| link.next.get().map(|next| &**next))
+            .last()
+            .unwrap_or(&self.runtimes)
+    }
+
+    pub(super) fn runtime(&self) -> &Runtime<'a> {
+        &self.last().runtime
+    }
+
+    pub(super) fn view(&self) -> Rc<CatalogView> {
+        Rc::clone(&self.view.borrow())
+    }
+
+    /// 0A000 without a session.
+    pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
+        self.runtimes
+            .runtime
+            .host()
+            .statements()
+            .ok_or_else(|| not_yet("a function that runs statements in this place"))
+    }
+
+    /// Catches up with the session, whose catalog, user or search path any statement may have changed.
+    pub(super) fn refresh(&self) -> Result<()> {
+        let RuntimeChain { runtime, next } = self.last();
+        if runtime.host().statements().is_some() {
+            let view = self.routines.view(runtime)?;
+            if !Arc::ptr_eq(&view.names, runtime.shared_names()?) {
+                let runtime =
+                    runtime.for_body(&view.names, runtime.call_scope(), Rc::<Routines>::clone(&self.routines));
+                next.get_or_init(|| Box::new(RuntimeChain { runtime, next: OnceCell::new() }));
+            }
+            self.view.replace(view);
+        }
+        self.runtime().activate();
+        Ok(())
+    }
+
+    /// Locks the tables of a dynamic statement, and returns a runtime that knows its names.
+    pub(super) fn cover(&self, text: &str) -> Result<&Runtime<'a>> {
+        if let Some(session) = self.runtime().host().statements() {
+            self.routines.cover(session.lock_dynamic(text)?);
+            self.refresh()?;
+        }
+        Ok(self.runtime())
+    }
+
+    /// Prepares a statement and takes its table locks. `prepare` is called again if the catalog has changed meanwhile.
+    pub(super) fn lock(
+        &self,
+        mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
+    ) -> Result<Rc<PreparedStatement>> {
+        loop {
+            let (prepared, runtime) = (prepare()?, self.runtime());
+            runtime.host().interrupted()?;
+            prepared.writing_command.map_or(Ok(()), |command| runtime.call_scope().check_writes(command))?;
+            match runtime.host().statements().filter(|_| prepared.expressions.is_none()) {
+                Some(session) if !session.lock(&prepared.nested)? => self.refresh()?,
+                _ => return Ok(prepared),
+            }
+        }
+    }
+
+    /// Runs a locked statement; see [`StatementHost::execute`].
+    pub(super) fn run(
+        &self,
+        prepared: &PreparedStatement,
+        parameters: &[Value],
+        limit: Option<u64>,
+    ) -> Result<(Rows, u64)> {
+        let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
+        let result = if let Some(expressions) = &prepared.expressions {
+            let mut environment = RowEnvironment::new(&[], parameters, runtime);
+            (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
+        } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
+            // The executor needs a session, which the input of a domain lacks.
+            let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
+            let count = rows.len() as u64;
+            (rows, count)
+        } else {
+            self.session()?.execute(&prepared.nested, parameters, runtime.call_scope(), limit)?
+        };
+        self.refresh().map(|()| result)
+    }
+
+    /// Analyses and runs a statement without parameters. Returns the types of its columns, and its rows.
+    pub(super) fn run_parsed(&self, parsed: &Parsed) -> Result<(Vec<u32>, Rows)> {
+        self.cover(parsed.text())?;
+        let prepared = self.lock(|| {
+            let runtime = self.runtime();
+            let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
+            let facts = Facts { user, schemas: runtime.schemas(), ..runtime.facts.clone() };
+            let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &facts)?;
+            statement.check_privileges()?;
+            PreparedStatement::new(statement, runtime)
+        })?;
+        Ok((prepared.types.clone(), self.run(&prepared, &[], None)?.0))
+    }
+
+    /// Runs a statement that is neither a query nor a change of rows.
+    pub(super) fn run_utility(&self, text: &str) -> Result<u64> {
+        self.runtime().call_scope().check_writes(&command_name(text))?;
+        let count = self.session()?.utility(text)?;
+        self.refresh().map(|()| count)
+    }
+}
+
+/// The first word of a statement; two words for CREATE, ALTER and DROP.
+fn command_name(text: &str) -> String {
+    let words = text.split_whitespace().map(str::to_uppercase);
+    let words = Vec::from_iter(
+        words.filter(|word| !matches!(&**word, "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "UNIQUE")).take(2),
+    );
+    match &words[..] {
+        [first, _] if !matches!(&**first, "CREATE" | "ALTER" | "DROP") => first.clone(),
+        _ => words.join(" "),
+    }
+}

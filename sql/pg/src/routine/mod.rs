@@ -1,0 +1,136 @@
+//! Calls of the functions, procedures and trigger functions of users.
+//!
+//! A body runs on the thread of its caller. Plain expressions are computed here; the session runs all other statements, through
+//! [`crate::functions::host::StatementHost`]. After the first call nothing is parsed, analysed or planned until the catalog changes.
+
+mod cache;
+mod frame;
+mod plpgsql;
+mod sql;
+mod stack;
+pub mod triggers;
+
+use std::sync::Arc;
+
+use rupg_analyze::Env;
+use rupg_catalog::Function;
+use rupg_common::{Error, Result, SqlState};
+use rupg_plpgsql::TriggerCall;
+use rupg_types::Value;
+
+pub use stack::{CALL_STACK_BYTES, user_function_calls};
+
+use self::{frame::Frame, plpgsql::Interpreter, stack::StackGuard};
+use crate::{
+    CallScope, Facts, Host, Names, Rows,
+    compat::{call_types, column_definitions},
+    extensions,
+    oids::{INLINE_CODE, SQL, object_of},
+    parse::parsed::{not_yet, parse},
+    runtime::{Functions, Runtime},
+};
+
+impl<'a> Runtime<'a> {
+    /// The runtime of a statement or a stored expression that was analysed with these names.
+    pub fn new(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
+        Runtime::running(facts, names, host).calling(&UserFunctions)
+    }
+
+    /// For values of a type outside of a statement.
+    pub(crate) fn for_type(facts: &'a Facts, oid: u32) -> Self {
+        Runtime::about(facts, oid).calling(&UserFunctions)
+    }
+}
+
+struct UserFunctions;
+
+impl Functions for UserFunctions {
+    fn values(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        (types, gives): (&[u32], u32),
+        arguments: &[Value],
+    ) -> Result<Vec<Value>> {
+        if let Some(name) = crate::functions::own::of_extension(function) {
+            return runtime.host().call(name, types, arguments, gives).map(|value| vec![value]);
+        }
+        let call = rupg_func::Call { session: runtime, args: types, ret: gives, variadic: false, want: None };
+        if let Some(values) = extensions::call(function, &call, arguments) {
+            return values;
+        }
+        let list = column_definitions::of_call(function, arguments);
+        let count = arguments.len() - usize::from(list.is_some());
+        let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
+        let known = runtime.shared_names()?.catalog().function(function);
+        let known = known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))?;
+        let resolved = call_types::arguments(known, types, arguments, runtime)?;
+        let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
+        let mut values = call_function(runtime, known, (types, gives), arguments)?;
+        call_types::coerce_results(&mut values, known, (types, gives), list, runtime)?;
+        Ok(values)
+    }
+
+    fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
+        let parsed = parse(text)?;
+        let [query] = parsed.as_slice() else {
+            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+        };
+        let scope = runtime.call_scope().of_function(false, false);
+        let result = StackGuard::run(|| Frame::new(runtime, &scope, Some(text))?.run_parsed(query));
+        runtime.activate();
+        result
+    }
+}
+
+/// EXECUTE is checked at each call, because domains and stored expressions call functions that no statement lists.
+fn call_function(
+    runtime: &Runtime<'_>,
+    function: &Function,
+    types: (&[u32], u32),
+    arguments: &[Value],
+) -> Result<Vec<Value>> {
+    let host = runtime.host();
+    runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))?;
+    let is_code = object_of(function.oid) == Some(INLINE_CODE);
+    let may_commit = is_code || (function.kind == b'p' && function.lang != SQL);
+    let scope = runtime.call_scope().of_function(may_commit || function.volatile == b'v', may_commit);
+    let result = with_settings(runtime, function, || {
+        let frame = Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?;
+        match function.lang {
+            SQL => sql::call(&frame, function, types, arguments),
+            _ if is_code => Interpreter::new(&frame).code(function, runtime.shared_names()?),
+            _ => Interpreter::new(&frame).function(function, types, arguments),
+        }
+    });
+    // Without a session the analyser knows no tables.
+    result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
+        true => not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE"),
+        false => error,
+    })
+}
+
+/// Runs a trigger's function in PL/pgSQL for a table with this row type.
+pub(crate) fn call_trigger(
+    runtime: &Runtime<'_>,
+    function: &Function,
+    scope: &CallScope,
+    call: &TriggerCall<'_>,
+    row_type: u32,
+) -> Result<Option<Vec<Value>>> {
+    with_settings(runtime, function, || Interpreter::new(&Frame::new(runtime, scope, None)?).trigger(call, row_type))
+}
+
+/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. 54001 if calls nest too deeply.
+fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    let result = if function.secdef || !function.config.is_empty() {
+        runtime.host().enter_function(&function.config, function.secdef.then_some(function.oid))?;
+        let result = runtime.push_function_settings(&function.config).and_then(|()| StackGuard::run(body));
+        runtime.pop_function_settings();
+        runtime.host().leave_function().and(result)
+    } else {
+        StackGuard::run(body)
+    };
+    runtime.activate();
+    result
+}

@@ -1,0 +1,59 @@
+//! The bound on nested calls (PostgreSQL's `check_stack_depth`).
+
+use std::cell::Cell;
+
+use rupg_common::{Error, Result, SqlState};
+
+/// Bytes of stack that nested calls may take. The innermost statement needs its own stack beyond that.
+pub const CALL_STACK_BYTES: usize = 8 << 20;
+
+thread_local! {
+    /// The number of running calls, and the stack's address at the outermost.
+    static CALLS: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+    static STARTED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// How many bodies of functions this thread has begun to run. A plan whose folding has run one may depend on its session.
+pub fn user_function_calls() -> u64 {
+    STARTED.get()
+}
+
+/// A running call.
+pub(super) struct StackGuard {
+    outer: (usize, usize),
+    /// False in a panic.
+    has_returned: bool,
+}
+
+impl StackGuard {
+    /// Runs a call. 54001 if the running calls have used their stack up.
+    pub(super) fn run<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
+        let outer = CALLS.get();
+        let address = std::ptr::from_ref(std::hint::black_box(&outer)).addr();
+        let base = if outer.0 == 0 { address } else { outer.1 };
+        if base.abs_diff(address) > CALL_STACK_BYTES {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
+        }
+        CALLS.set((outer.0 + 1, base));
+        STARTED.set(STARTED.get() + 1);
+        let guard = &mut StackGuard { outer, has_returned: false };
+        let result = call();
+        guard.has_returned = true;
+        result
+    }
+
+    /// The number of running calls.
+    pub(super) fn depth() -> usize {
+        CALLS.get().0
+    }
+}
+
+impl Drop for StackGuard {
+    fn drop(&mut self) {
+        CALLS.set(self.outer);
+        if !self.has_returned {
+            // The interpreter's call stacks are part of the cache.
+            super::cache::clear();
+        }
+    }
+}

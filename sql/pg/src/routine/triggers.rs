@@ -1,0 +1,294 @@
+//! Triggers (PostgreSQL manual, chapter 39): which triggers an event has, and what they make of its rows.
+//!
+//! The executor decides when a trigger fires. This module checks WHEN and UPDATE OF, and calls the functions.
+
+use std::sync::Arc;
+
+use rupg_analyze::ExprKind;
+use rupg_catalog::{
+    Relation, TRIGGER_BEFORE, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_TRUNCATE,
+    TRIGGER_UPDATE, Trigger as TriggerRow,
+};
+use rupg_common::{Error, Result};
+use rupg_plpgsql::TriggerCall;
+use rupg_types::{Record, Value};
+
+use crate::{
+    Facts, Names,
+    catalog::thread_types,
+    compat::fifteen,
+    eval,
+    eval::{ColumnId, RowEnvironment, Scalar},
+    extensions::base_type,
+    functions::{
+        call_scope::{TransitionRows, TransitionTable},
+        trigger_functions,
+    },
+    oids::{PUBLIC, object_of, oid_of},
+    parse::parsed::{WriteKind, not_yet},
+    routine,
+    runtime::Runtime,
+};
+
+/// `TG_OP`. The values are the bits of `pg_trigger.tgtype`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i16)]
+pub enum Operation {
+    /// INSERT and COPY FROM.
+    Insert = TRIGGER_INSERT,
+    /// UPDATE.
+    Update = TRIGGER_UPDATE,
+    /// DELETE.
+    Delete = TRIGGER_DELETE,
+    /// TRUNCATE.
+    Truncate = TRIGGER_TRUNCATE,
+}
+
+impl From<WriteKind> for Operation {
+    fn from(kind: WriteKind) -> Self {
+        match kind {
+            WriteKind::Insert => Operation::Insert,
+            WriteKind::Delete => Operation::Delete,
+            WriteKind::Update | WriteKind::Merge => Operation::Update,
+        }
+    }
+}
+
+/// `TG_WHEN` with `TG_LEVEL`. The values are the bits of `pg_trigger.tgtype`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i16)]
+pub enum Timing {
+    /// BEFORE … FOR EACH STATEMENT.
+    BeforeStatement = TRIGGER_BEFORE,
+    /// BEFORE … FOR EACH ROW.
+    BeforeRow = TRIGGER_BEFORE | TRIGGER_ROW,
+    /// INSTEAD OF … FOR EACH ROW.
+    InsteadOfRow = TRIGGER_INSTEAD | TRIGGER_ROW,
+    /// AFTER … FOR EACH ROW.
+    AfterRow = TRIGGER_ROW,
+    /// AFTER … FOR EACH STATEMENT.
+    AfterStatement = 0,
+}
+
+/// Something that happens to a table or a view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// The relation's oid.
+    pub relation: u32,
+    /// What happens.
+    pub operation: Operation,
+    /// The places of the columns that an update sets, among the visible columns, from 0.
+    pub updated: Vec<usize>,
+}
+
+/// A trigger, ready to fire for one event. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Trigger {
+    names: Arc<Names>,
+    row: Arc<TriggerRow>,
+    operation: Operation,
+    timing: Timing,
+    condition: Option<Arc<Condition>>,
+}
+
+/// A WHEN clause.
+#[derive(Debug)]
+struct Condition {
+    test: Scalar,
+    /// For each register: whether it comes from NEW, and the column's `attnum`.
+    columns: Vec<(bool, i16)>,
+}
+
+/// A DEFERRABLE constraint trigger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeferrableTrigger {
+    /// Its object id.
+    pub id: u32,
+    /// INITIALLY DEFERRED.
+    pub initially_deferred: bool,
+}
+
+impl Names {
+    /// The triggers of an event that are not disabled, at any timing.
+    fn triggers_of<'a>(&'a self, event: &'a Event) -> impl Iterator<Item = &'a TriggerRow> {
+        let is_set = |number: &i16| event.updated.iter().any(|at| *at as i64 + 1 == i64::from(*number));
+        self.catalog().triggers_of(event.relation).into_iter().filter(move |trigger| {
+            trigger.enabled != b'D'
+                && !trigger.internal
+                && trigger.kind & event.operation as i16 != 0
+                && (event.operation != Operation::Update
+                    || trigger.columns.is_empty()
+                    || trigger.columns.iter().any(is_set))
+        })
+    }
+
+    fn triggers_at<'a>(&'a self, event: &'a Event, timing: Timing) -> impl Iterator<Item = &'a TriggerRow> {
+        self.triggers_of(event)
+            .filter(move |trigger| trigger.kind & (TRIGGER_BEFORE | TRIGGER_INSTEAD | TRIGGER_ROW) == timing as i16)
+    }
+
+    /// A change of these columns of the table with this id has triggers.
+    pub fn fires(&self, table: u32, kind: WriteKind, columns: &[usize]) -> bool {
+        self.triggers_of(&Event { relation: oid_of(table), operation: kind.into(), updated: columns.to_vec() })
+            .next()
+            .is_some()
+    }
+
+    /// Whether the constraint trigger with this object id is deferrable. `None` for another object.
+    pub fn is_deferrable_trigger(&self, id: u32) -> Option<bool> {
+        let trigger = self.catalog().trigger(self.oid_of_object(id)?)?;
+        (trigger.constraint != 0).then_some(trigger.deferrable)
+    }
+
+    /// The triggers of an event with this timing that are not disabled, in the order in which they fire.
+    pub fn triggers(self: &Arc<Self>, event: &Event, timing: Timing) -> Result<Vec<Trigger>> {
+        let mut rows = Vec::from_iter(self.triggers_at(event, timing));
+        rows.sort_by(|a, b| a.name.cmp(&b.name));
+        let prepare = |row: &TriggerRow| {
+            let condition = thread_types::restoring(|| self.trigger_condition(row.oid))?.map(Arc::new);
+            Ok(Trigger {
+                names: Arc::clone(self),
+                row: Arc::new(row.clone()),
+                operation: event.operation,
+                timing,
+                condition,
+            })
+        };
+        rows.into_iter().map(prepare).collect()
+    }
+
+    fn trigger_condition(&self, trigger: u32) -> Result<Option<Condition>> {
+        let facts = Facts::default();
+        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::naming(&facts, self), trigger)? else {
+            return Ok(None);
+        };
+        base_type::prepare(&mut test, self.catalog())?;
+        crate::functions::own::replace_calls(&mut test);
+        let mut columns = Vec::new();
+        test.each_mut(0, &mut |expr, _| {
+            if let ExprKind::Var(var) = expr.kind {
+                *expr = eval::column(ColumnId(columns.len() as u32), expr.ty, expr.typmod);
+                columns.push((var.relation == 1, var.attnum));
+            }
+            false
+        });
+        Ok(Some(Condition { test: Scalar::new(test), columns }))
+    }
+}
+
+impl Trigger {
+    /// Its object id. A partition's copy has that of the trigger of the partitioned table.
+    pub fn id(&self) -> u32 {
+        let origins = std::iter::successors(Some(&*self.row), |row| {
+            (row.parent != 0).then(|| self.names.catalog().trigger(row.parent))?
+        });
+        origins.last().and_then(|row| object_of(row.oid)).unwrap_or(0)
+    }
+
+    /// It is a partition's copy of a trigger of a partitioned table.
+    pub fn is_inherited(&self) -> bool {
+        self.row.parent != 0
+    }
+
+    /// When it fires.
+    pub fn timing(&self) -> Timing {
+        self.timing
+    }
+
+    /// `TG_NAME`.
+    pub fn name(&self) -> &str {
+        &self.row.name
+    }
+
+    /// The oid of its table or view.
+    pub fn relation(&self) -> u32 {
+        self.row.relation
+    }
+
+    /// `None` unless it is a DEFERRABLE constraint trigger.
+    pub fn deferrable(&self) -> Option<DeferrableTrigger> {
+        let id = object_of(self.row.oid).filter(|_| self.row.deferrable)?;
+        Some(DeferrableTrigger { id, initially_deferred: self.row.deferred })
+    }
+
+    /// Whether it fires under this `session_replication_role`.
+    pub fn is_enabled(&self, is_replica: bool) -> bool {
+        self.row.enabled == b'A' || (self.row.enabled == b'R') == is_replica
+    }
+
+    /// Whether it has OLD TABLE, and whether it has NEW TABLE.
+    pub fn transition_tables(&self) -> [bool; 2] {
+        [self.row.old_table.is_some(), self.row.new_table.is_some()]
+    }
+
+    fn table(&self) -> Result<&Relation> {
+        self.names.catalog().relation(self.row.relation).ok_or_else(|| Error::internal("a trigger's table has gone"))
+    }
+
+    /// Whether WHEN is absent or true. Rows have the visible columns of the trigger's table.
+    pub fn condition_holds(&self, old: Option<&[Value]>, new: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<bool> {
+        let Some(condition) = &self.condition else { return Ok(true) };
+        let value = |&(is_new, attnum): &(bool, i16)| match (if is_new { new } else { old }, attnum) {
+            (None, _) => Ok(Value::Null),
+            (Some(row), 1..) => Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null)),
+            (Some(row), 0) => {
+                let types = self.table()?.columns.iter().map(|column| column.ty).collect();
+                Ok(Value::Record(Box::new(Record::new(types, row.to_vec()))))
+            }
+            (_, rupg_analyze::TABLE_OID_ATTNUM) => Ok(Value::Oid(self.row.relation)),
+            _ => Err(not_yet("this system column in the condition of a trigger")),
+        };
+        let registers = condition.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
+        let runtime = Runtime::new(runtime.facts, &self.names, runtime.host());
+        condition.test.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
+    }
+
+    /// Calls the function. `transition` has the rows of OLD TABLE and NEW TABLE. Returns the function's row, `None` for NULL.
+    pub fn call(
+        &self,
+        old: Option<Vec<Value>>,
+        new: Option<Vec<Value>>,
+        transition: &[Option<TransitionRows>; 2],
+        runtime: &Runtime<'_>,
+    ) -> Result<Option<Vec<Value>>> {
+        let (catalog, relation) = (self.names.catalog(), self.table()?);
+        let call = TriggerCall {
+            trigger: &self.row,
+            when: match self.timing {
+                Timing::BeforeStatement | Timing::BeforeRow => "BEFORE",
+                Timing::InsteadOfRow => "INSTEAD OF",
+                Timing::AfterRow | Timing::AfterStatement => "AFTER",
+            },
+            level: if self.row.kind & TRIGGER_ROW != 0 { "ROW" } else { "STATEMENT" },
+            op: match self.operation {
+                Operation::Insert => "INSERT",
+                Operation::Update => "UPDATE",
+                Operation::Delete => "DELETE",
+                Operation::Truncate => "TRUNCATE",
+            },
+            relname: &relation.name,
+            schema: match relation.namespace {
+                PUBLIC => "public",
+                other => catalog.schema(other).map_or("", |schema| &schema.name),
+            },
+            columns: relation.columns.iter().map(|column| (column.name.clone(), column.ty, column.typmod)).collect(),
+            new,
+            old,
+        };
+        let own = Runtime::new(runtime.facts, &self.names, runtime.host());
+        let function = catalog.function(self.row.function).filter(|known| known.lang == rupg_plpgsql::PLPGSQL_LANGUAGE);
+        let Some(function) = function else { return trigger_functions::call(&own, call) };
+        let mut scope = runtime.call_scope().of_function(function.volatile == b'v', false);
+        scope.depth += 1;
+        for (name, rows) in [&self.row.old_table, &self.row.new_table].into_iter().zip(transition) {
+            let (Some(name), Some(rows)) = (name, rows) else { continue };
+            if self.names.is_read_by_view(name) {
+                return Err(not_yet("a transition table with the name of a relation that a view or a policy reads"));
+            }
+            scope.tables.push(TransitionTable { name: name.clone(), relation: relation.oid, rows: Arc::clone(rows) });
+        }
+        let row = routine::call_trigger(&own, function, &scope, &call, relation.row_type);
+        runtime.activate();
+        row.map_err(fifteen::worded)
+    }
+}

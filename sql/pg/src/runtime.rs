@@ -1,0 +1,405 @@
+//! The session as expressions and rupg see it: [`Facts`], [`Names`] and a [`Host`], on the thread that runs a statement.
+
+use std::{
+    any::Any,
+    borrow::Cow,
+    cell::{Cell, OnceCell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
+
+use rupg_catalog::Catalog;
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
+
+use crate::{
+    Facts, Host, Names, NoHost,
+    catalog::{authority::Authority, facts::VERSION, thread_types, thread_types::Retention, types},
+    compat::fifteen,
+    functions::{
+        call_scope::{CallScope, TransitionRows},
+        own,
+        own::Around,
+    },
+    oids::PG_CATALOG,
+    parse::{settings, settings::Assignment},
+    query::statement::Rows,
+};
+
+const SEARCH_PATH: &str = "search_path";
+/// Settings that a function cannot have its own value of.
+const FIXED_SETTINGS: [&str; 8] = [
+    "timezone",
+    "datestyle",
+    "intervalstyle",
+    "extra_float_digits",
+    "bytea_output",
+    "default_text_search_config",
+    "role",
+    "session_authorization",
+];
+/// The schemas that every database has.
+const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast", 99), ("public", 2200)];
+
+/// What the expressions of a statement or of a function's body need beside their rows. Making one allocates nothing.
+pub struct Runtime<'a> {
+    /// The session's settings when the statement began.
+    pub facts: &'a Facts,
+    names: Known<'a>,
+    host: &'a dyn Host,
+    zone: OnceCell<Rc<dyn TimeZone>>,
+    /// `None` during analysis, where no function of a user runs.
+    functions: Option<&'static dyn Functions>,
+    /// The compiled functions, whose type only [`Functions`] knows.
+    pub(crate) routines: OnceCell<Rc<dyn Any>>,
+    /// The search path of each function with settings that runs or is checked. It counts where no session keeps the settings.
+    paths: RefCell<Vec<Option<Vec<String>>>>,
+    /// The scope of a function's body. `None` outside of functions.
+    scope: Option<&'a CallScope>,
+    /// Analysis has read a literal whose value may depend on the clock, the time zone or `DateStyle`.
+    pub(crate) has_read_time: Cell<bool>,
+    _retention: Option<Retention>,
+}
+
+/// Runs the functions of users.
+pub(crate) trait Functions {
+    /// The value of a function, or the values of a set. `types` are those of the arguments and of the result.
+    fn values(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[Value],
+    ) -> Result<Vec<Value>>;
+    /// The column types and the rows of a query that a built-in function runs.
+    fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
+}
+
+fn no_functions() -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a function of a user in this place is not supported yet")
+}
+
+/// A date or time type, a range or composite type, or an array of one.
+fn may_contain_time(oid: u32) -> bool {
+    rupg_pgcatalog::builtin::type_by_oid(rupg_func::base_type(oid))
+        .is_some_and(|row| matches!(row.category, b'D' | b'R' | b'C') || may_contain_time(row.elem))
+}
+
+/// What names mean.
+enum Known<'a> {
+    /// Types of users.
+    Types(Option<Arc<Names>>),
+    Lent(&'a Names),
+    /// Where statements run.
+    Shared(Arc<Names>),
+}
+
+impl<'a> Runtime<'a> {
+    /// For values of a type.
+    pub(crate) fn about(facts: &'a Facts, oid: u32) -> Self {
+        types::use_learned_for(oid);
+        Runtime::for_user(facts, Known::Types(types::names_of(oid)))
+    }
+
+    /// For built-in functions over built-in types.
+    pub(crate) fn without_names(facts: &'a Facts) -> Self {
+        Runtime::for_user(facts, Known::Types(None))
+    }
+
+    fn for_user(facts: &'a Facts, names: Known<'a>) -> Self {
+        facts.user.authority.iter().for_each(|authority| authority.role_names().install());
+        Runtime::bare(facts, names)
+    }
+
+    fn bare(facts: &'a Facts, names: Known<'a>) -> Self {
+        Runtime {
+            facts,
+            names,
+            host: &NoHost,
+            zone: OnceCell::new(),
+            functions: None,
+            routines: OnceCell::new(),
+            paths: RefCell::default(),
+            scope: None,
+            has_read_time: Cell::new(false),
+            _retention: None,
+        }
+    }
+
+    /// For analysis.
+    pub(crate) fn naming(facts: &'a Facts, names: &'a Names) -> Self {
+        types::use_names(names);
+        own::register();
+        Runtime::for_user(facts, Known::Lent(names))
+    }
+
+    /// For the text of values, between the rows of a running statement.
+    pub(crate) fn for_output(facts: &'a Facts, names: &'a Names) -> Self {
+        thread_types::include(names.types());
+        Runtime::for_user(facts, Known::Lent(names))
+    }
+
+    /// For execution.
+    pub(crate) fn running(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
+        thread_types::include(names.types());
+        own::register();
+        Runtime {
+            host,
+            _retention: Some(Retention::new()),
+            ..Runtime::for_user(facts, Known::Shared(Arc::clone(names)))
+        }
+    }
+
+    /// The same, where functions of users run.
+    pub(crate) fn calling(self, functions: &'static dyn Functions) -> Self {
+        Runtime { functions: Some(functions), ..self }
+    }
+
+    /// For the body of a function that an expression of this runtime calls.
+    pub(crate) fn for_body(&self, names: &Arc<Names>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
+        thread_types::include(names.types());
+        Runtime {
+            host: self.host,
+            functions: self.functions,
+            routines: routines.into(),
+            paths: self.paths.clone(),
+            scope: Some(scope),
+            _retention: Some(Retention::new()),
+            ..Runtime::bare(self.facts, Known::Shared(Arc::clone(names)))
+        }
+    }
+
+    /// Makes the statement's types and functions known to rupg again, after other work on this thread. Cheap if they still are.
+    #[inline]
+    pub fn activate(&self) {
+        if let Known::Shared(names) = &self.names {
+            thread_types::include(names.types());
+        }
+    }
+
+    /// The catalog of the statement. `None` for values of built-in types outside of a statement.
+    pub fn names(&self) -> Option<&Names> {
+        match &self.names {
+            Known::Types(names) => names.as_deref(),
+            Known::Lent(names) => Some(names),
+            Known::Shared(names) => Some(names),
+        }
+    }
+
+    /// 0A000 where no statement runs.
+    pub(crate) fn shared_names(&self) -> Result<&Arc<Names>> {
+        match &self.names {
+            // The check of a domain may call functions that read no table.
+            Known::Shared(names) | Known::Types(Some(names)) => Ok(names),
+            _ => Err(no_functions()),
+        }
+    }
+
+    /// The session that runs the statement.
+    pub fn host(&self) -> &'a dyn Host {
+        self.host
+    }
+
+    /// The current user's authority. A function may have changed the user since the statement began.
+    pub(crate) fn authority(&self) -> Option<Arc<dyn Authority>> {
+        self.host.authority().or_else(|| self.facts.user.authority.clone())
+    }
+
+    pub(crate) fn call_scope(&self) -> &'a CallScope {
+        self.scope.unwrap_or_else(|| self.host.call_scope())
+    }
+
+    /// The rows of OLD TABLE or NEW TABLE under this name, in a statement of a trigger's function.
+    pub fn transition_table(&self, name: &str) -> Option<TransitionRows> {
+        self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
+    }
+
+    /// The output function, for a value that is not NULL.
+    pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
+        let mut text = Vec::new();
+        rupg_func::output(oid, value, self, &mut text)?;
+        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
+    }
+
+    fn namespace_of(&self, name: &str) -> Option<u32> {
+        if name == "pg_temp" {
+            return self.namespace_of(self.facts.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
+        }
+        let fixed = FIXED_SCHEMAS.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
+        fixed.or_else(|| self.names()?.catalog().schema_by_name(name).map(|schema| schema.oid))
+    }
+}
+
+impl rupg_func::Session for Runtime<'_> {
+    fn date_format(&self) -> DateFormat {
+        self.host.date_settings().map_or(self.facts.date_format, |now| now.date_format)
+    }
+    fn interval_style(&self) -> IntervalStyle {
+        self.host.date_settings().map_or(self.facts.interval_style, |now| now.interval_style)
+    }
+    fn zone(&self) -> Result<Rc<dyn TimeZone>> {
+        if let Some(now) = self.host.date_settings() {
+            return Ok(Rc::new(now.zone.rules()));
+        }
+        Ok(Rc::clone(self.zone.get_or_init(|| Rc::new(self.facts.zone.rules()))))
+    }
+    fn extra_float_digits(&self) -> i32 {
+        self.facts.extra_float_digits
+    }
+    fn bytea_output(&self) -> ByteaOutput {
+        if self.facts.bytea_escape { ByteaOutput::Escape } else { ByteaOutput::Hex }
+    }
+    fn array_nulls(&self) -> bool {
+        true
+    }
+    fn transaction_start(&self) -> i64 {
+        self.host.transaction_start().unwrap_or(self.facts.transaction_start)
+    }
+    fn trigger_depth(&self) -> i32 {
+        self.call_scope().depth
+    }
+    fn statement_start(&self) -> i64 {
+        // A transaction opens within its first statement, and the two have one timestamp.
+        self.facts.clock.as_ref().map_or(i64::MIN, |clock| clock.statement_start()).max(self.facts.transaction_start)
+    }
+    fn clock(&self) -> i64 {
+        self.facts.clock.as_ref().map_or(self.facts.transaction_start, |clock| clock.now())
+    }
+    fn user(&self) -> Cow<'_, str> {
+        self.host.user_name().map_or(Cow::Borrowed(&*self.facts.user.current), Cow::Owned)
+    }
+    fn session_user(&self) -> &str {
+        &self.facts.user.session
+    }
+    fn database(&self) -> &str {
+        &self.facts.database
+    }
+    fn schemas(&self) -> Vec<String> {
+        let of_session = self.host.authority().map(|authority| authority.schemas());
+        of_session
+            .or_else(|| self.paths.borrow().iter().flatten().next_back().cloned())
+            .unwrap_or_else(|| self.facts.schemas.clone())
+    }
+    fn backend_pid(&self) -> i32 {
+        self.facts.pid
+    }
+    fn version(&self) -> String {
+        VERSION.to_owned()
+    }
+    fn setting(&self, name: &str) -> Option<String> {
+        match name.to_ascii_lowercase().as_str() {
+            "timezone" => Some(self.facts.zone.name().to_owned()),
+            "default_text_search_config" => Some(self.facts.text_search.to_owned()),
+            name => self.facts.extensions.get(name).cloned(),
+        }
+    }
+    fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
+        (name == SEARCH_PATH).then(|| settings::schemas_of(text))
+    }
+    fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
+    }
+    fn interrupted(&self) -> Result<()> {
+        self.host.interrupted()
+    }
+    fn strong_random(&self, buffer: &mut [u8]) {
+        getrandom::fill(buffer).expect("the system gives random bytes");
+    }
+    fn catalog(&self) -> Option<&Catalog> {
+        self.names().map(|names| &**names.catalog())
+    }
+    fn input_checks(&self, oid: u32, value: &Value) -> Result<Option<Error>> {
+        crate::compat::nested_domains::violation(oid, value, self)
+    }
+    fn run_query(&self, text: &str) -> Result<(Vec<u32>, Rows)> {
+        self.functions.ok_or_else(no_functions)?.query(self, text)
+    }
+    fn warn(&self, warning: Error) {
+        self.host.notice(warning);
+    }
+    fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
+        if own::is_own(function) {
+            let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
+            let around = Around { env: self, names: self.names(), host: self.host };
+            return thread_types::restoring(|| own::call(&call, function, arguments, &around));
+        }
+        self.functions.ok_or_else(no_functions)?.values(self, function, (types, gives), arguments)
+    }
+}
+
+impl rupg_analyze::Env for Runtime<'_> {
+    fn search_path(&self) -> Vec<u32> {
+        let schemas = rupg_func::Session::schemas(self);
+        let mut path = Vec::from_iter(schemas.iter().filter_map(|name| self.namespace_of(name)));
+        if let Known::Shared(_) = self.names {
+            let builtins = path.iter().position(|schema| *schema == PG_CATALOG).map_or(0..0, |at| at..at + 1);
+            path.splice(builtins, [own::NAMESPACE, PG_CATALOG]);
+        }
+        path
+    }
+    fn namespace(&self, name: &str) -> Option<u32> {
+        self.namespace_of(name)
+    }
+    fn database(&self) -> String {
+        self.facts.database.clone()
+    }
+    fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
+        self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
+        let value = crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)?;
+        // A stored definition is read without a user. It must stay readable when a domain gets a constraint.
+        if self.facts.user.authority.is_some() {
+            crate::compat::nested_domains::check_literal(oid, &value, self)?;
+            crate::parse::later_syntax::check_path(&value)?;
+        }
+        Ok(value)
+    }
+    fn catalog(&self) -> Option<&Catalog> {
+        self.names().map(|names| &**names.catalog())
+    }
+    fn transition_table(&self, name: &str) -> Option<u32> {
+        self.call_scope()
+            .tables
+            .iter()
+            .find(|table| table.name == name && !self.names().is_some_and(|names| names.is_read_by_view(name)))
+            .map(|table| table.relation)
+    }
+    /// Reports mistakes in the body's text. A name that is unknown here may be known when the function runs.
+    fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
+        let error = self.facts.check_bodies.then(|| rupg_plpgsql::validate(self, function).err()).flatten();
+        let is_mistake = |error: &Error| matches!(error.state().as_str(), "42601" | "42804" | "22005");
+        error.filter(is_mistake).map_or(Ok(()), Err)
+    }
+    fn check_function_bodies(&self) -> bool {
+        self.facts.check_bodies
+    }
+    /// SET in CREATE FUNCTION. 0A000 for the settings in [`Facts`], which do not change during a statement.
+    fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
+        let Assignment { name, value } = Assignment::of(set)?;
+        let name = name.unwrap_or_default();
+        if FIXED_SETTINGS.contains(&name.as_str()) {
+            let message = format!("SET {name} of a function is not supported yet");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok((name, value))
+    }
+    fn push_function_settings(&self, config: &[String]) -> Result<()> {
+        let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
+        self.paths.borrow_mut().push(said.map(settings::schemas_of));
+        Ok(())
+    }
+    fn pop_function_settings(&self) {
+        self.paths.borrow_mut().pop();
+    }
+    fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
+        rupg_exec::evaluate(expr, self)
+    }
+    fn deparse_constant(&self, text: &str) -> Result<String> {
+        rupg_func::deparse_constant(text, self)
+    }
+    fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
+        rupg_func::compare(oid, a, oid, b)
+    }
+    fn deparse(&self, text: &str, relation: u32) -> Result<String> {
+        rupg_func::deparse_relation_expression(text, relation, self)
+    }
+}

@@ -1,0 +1,191 @@
+//! PostgreSQL's operators and casts outside of a statement: resolved once for their types, then called for each row.
+//!
+//! Key plans compute with them, so an operator means there what it means in the executor (manual, 10.2 and 10.4).
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock, PoisonError, RwLock},
+};
+
+use rupg_analyze::{Env, ExprKind, Params, Path};
+use rupg_common::Result;
+use rupg_func::{Call, Kernel};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Value, oid};
+
+use crate::{Facts, Names, compat::fifteen, functions::own, parse::parsed::parse, runtime::Runtime};
+
+pub use rupg_analyze::Context as CastContext;
+
+/// The output functions of these types read settings, although `pg_proc` calls them immutable.
+const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
+
+/// The operators that were asked for, by name and types of the operands. Callers name few operators, and only built-in types.
+type Operators = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
+static OPERATORS: RwLock<Operators> = RwLock::new(BTreeMap::new());
+
+static NO_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
+
+thread_local! {
+    /// The session of immutable functions.
+    static NO_SESSION: Runtime<'static> = Runtime::without_names(&NO_FACTS);
+}
+
+/// An operator or a cast for given types. Its result is NULL when an argument is, and the caller sees to that.
+#[derive(Debug)]
+pub struct Builtin {
+    /// The operator's name; empty for a cast.
+    pub name: &'static str,
+    /// `pg_type.oid` of each argument.
+    pub takes: Vec<u32>,
+    /// `pg_type.oid` of the result.
+    pub gives: u32,
+    /// The result depends on no setting, and not on the time.
+    pub is_immutable: bool,
+    /// The first step takes the arguments, each other step the result of the step before.
+    steps: Vec<Step>,
+}
+
+#[derive(Debug)]
+enum Step {
+    /// A function, with constants behind its first argument.
+    Function(&'static ProcRow, Kernel, Vec<Value>),
+    /// The same bits as a value of this type.
+    Relabel(u32),
+    /// The output function of one type, then the input function of the other.
+    ViaText(u32, u32),
+}
+
+impl Builtin {
+    /// The operator that PostgreSQL chooses for one or two operands of built-in types. `oid::UNKNOWN` stands for a literal without a type.
+    /// `None` when there is no such operator, or several.
+    pub fn operator(name: &'static str, operands: &[u32]) -> Option<Arc<Builtin>> {
+        let key = (name, operands.to_vec());
+        if let Some(known) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
+            return known.clone();
+        }
+        let resolved = Builtin::resolved(name, operands).map(Arc::new);
+        OPERATORS.write().unwrap_or_else(PoisonError::into_inner).insert(key, resolved.clone());
+        resolved
+    }
+
+    fn resolved(name: &'static str, operands: &[u32]) -> Option<Builtin> {
+        let text = if operands.len() == 1 { format!("SELECT {name} $1") } else { format!("SELECT $1 {name} $2") };
+        let types = operands.iter().map(|oid| if *oid == oid::UNKNOWN { 0 } else { *oid }).collect();
+        let (statement, names) = (parse(&text).ok()?.pop()?, Names::new());
+        let parameters = Params { types, variable: true };
+        let query = rupg_analyze::analyze(&statement.node, &Runtime::naming(&NO_FACTS, &names), &parameters).ok()?;
+        let expr = &query.targets.first()?.expr;
+        let ExprKind::Func(call) = &expr.kind else { return None };
+        let takes = call.args.iter().map(|argument| argument.ty).collect();
+        Some(Builtin::new(name, takes, expr.ty, vec![Step::function(call.oid, &[])?]))
+    }
+
+    /// The cast between two built-in types that are no arrays; `type_mod` is −1 without a modifier. `None` when the context allows no cast.
+    pub fn cast(from: u32, (to, type_mod): (u32, i32), context: CastContext) -> Option<Builtin> {
+        let modifier = |type_mod| [Value::Int4(type_mod), Value::Bool(context == CastContext::Explicit)];
+        let mut steps = match rupg_analyze::find_path(to, from, context) {
+            Path::Func(function) => vec![Step::function(function, &modifier(-1))?, Step::Relabel(to)],
+            Path::Relabel => vec![Step::Relabel(to)],
+            Path::ViaIo => vec![Step::ViaText(from, to)],
+            Path::None | Path::ArrayCoerce => return None,
+        };
+        if let Some(length) = builtin::cast(to, to).filter(|_| type_mod >= 0) {
+            steps.push(Step::function(length.func, &modifier(type_mod))?);
+        }
+        Some(Builtin::new("", vec![from], to, steps))
+    }
+
+    fn new(name: &'static str, takes: Vec<u32>, gives: u32, steps: Vec<Step>) -> Self {
+        Builtin { name, takes, gives, is_immutable: steps.iter().all(Step::is_immutable), steps }
+    }
+
+    /// The result for arguments that are not NULL. `facts` is asked only if the result depends on the session.
+    pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> Facts) -> Result<Value> {
+        let run = |runtime: &Runtime<'_>| {
+            let first = self.steps[0].run(arguments, runtime)?;
+            self.steps[1..].iter().try_fold(first, |value, step| step.run(&[value], runtime))
+        };
+        match self.is_immutable {
+            true => NO_SESSION.with(run),
+            false => run(&Runtime::without_names(&facts())),
+        }
+        .map_err(fifteen::worded)
+    }
+}
+
+impl Step {
+    /// The function gets as many of `constants` as it takes. `None` for a function that FlareDB replaces, or that takes NULL.
+    fn function(oid: u32, constants: &[Value]) -> Option<Step> {
+        let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !own::is_replaced(oid))?;
+        let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();
+        Some(Step::Function(row, rupg_func::kernel(oid)?, constants))
+    }
+
+    fn is_immutable(&self) -> bool {
+        let is =
+            |function: Option<u32>| function.and_then(builtin::proc_by_oid).is_some_and(|row| row.volatile == b'i');
+        match self {
+            Step::Function(row, ..) => is(Some(row.oid)),
+            Step::Relabel(_) => true,
+            Step::ViaText(from, to) => {
+                !SHOWN_BY_SETTINGS.contains(from)
+                    && is(builtin::type_by_oid(*from).map(|row| row.output))
+                    && is(builtin::type_by_oid(*to).map(|row| row.input))
+            }
+        }
+    }
+
+    fn run(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
+        match self {
+            Step::Function(row, kernel, constants) => {
+                let call = Call { session: runtime, args: row.argtypes, ret: row.rettype, variadic: false, want: None };
+                match constants.is_empty() {
+                    true => kernel(&call, arguments),
+                    false => kernel(&call, &[arguments, constants].concat()),
+                }
+            }
+            Step::Relabel(to) => Ok(match (&arguments[0], *to == oid::INT4) {
+                (Value::Int4(number), false) => Value::Oid(number.cast_unsigned()),
+                (Value::Oid(number), true) => Value::Int4(number.cast_signed()),
+                (same, _) => same.clone(),
+            }),
+            Step::ViaText(from, to) => runtime.input(*to, &runtime.output(*from, &arguments[0])?, -1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operators_are_chosen_as_postgresql_chooses_them() {
+        let chosen = |name, operands: &[u32]| Builtin::operator(name, operands).map(|it| (it.takes.clone(), it.gives));
+        assert_eq!(chosen("+", &[oid::INT2, oid::INT8]), Some((vec![oid::INT2, oid::INT8], oid::INT8)));
+        assert_eq!(chosen("*", &[oid::FLOAT4, oid::NUMERIC]), Some((vec![oid::FLOAT4, oid::FLOAT8], oid::FLOAT8)));
+        assert_eq!(chosen("=", &[oid::VARCHAR, oid::UNKNOWN]), Some((vec![oid::TEXT, oid::TEXT], oid::BOOL)));
+        assert_eq!(chosen("-", &[oid::INT2]), Some((vec![oid::INT2], oid::INT2)));
+        assert_eq!(chosen("%", &[oid::FLOAT8, oid::FLOAT8]), None);
+        assert_eq!(chosen("+", &[oid::UNKNOWN, oid::UNKNOWN]), None);
+    }
+
+    #[test]
+    fn the_context_decides_what_a_cast_may_do() {
+        let cast = |value, from, to, context| Some(Builtin::cast(from, to, context)?.call(&[value], Facts::default));
+        let (varchar_2, text) = ((oid::VARCHAR, 6), || Value::text("abc"));
+        assert_eq!(cast(text(), oid::TEXT, varchar_2, CastContext::Explicit).unwrap().unwrap(), Value::text("ab"));
+        let refused = cast(text(), oid::TEXT, varchar_2, CastContext::Assignment).unwrap().unwrap_err();
+        assert_eq!(refused.state().as_str(), "22001");
+        assert!(cast(text(), oid::TEXT, (oid::INT4, -1), CastContext::Assignment).is_none());
+        let as_oid = cast(Value::Int2(-1), oid::INT2, (oid::OID, -1), CastContext::Implicit);
+        assert_eq!(as_oid.unwrap().unwrap(), Value::Oid(u32::MAX));
+    }
+
+    #[test]
+    fn a_cast_that_reads_settings_is_not_immutable() {
+        let is_immutable = |from, to| Builtin::cast(from, (to, -1), CastContext::Explicit).unwrap().is_immutable;
+        assert!(is_immutable(oid::INT4, oid::TEXT) && is_immutable(oid::DATE, oid::TIMESTAMP));
+        assert!(!is_immutable(oid::FLOAT8, oid::TEXT) && !is_immutable(oid::DATE, oid::TIMESTAMPTZ));
+    }
+}

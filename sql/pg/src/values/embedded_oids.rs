@@ -1,0 +1,54 @@
+//! The oids within the binary form of a value: the types of elements and fields, and values of `regclass` and its kin.
+
+use rupg_pgcatalog::builtin;
+
+use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
+
+/// The bytes of an array's length and lower bound in one dimension.
+const DIMENSION_BYTES: usize = 8;
+
+/// Replaces the oids in a value of type `of`, for a copy of its database. No domain is checked. `None` for malformed bytes.
+pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+    let (row, rest) = (types::row(of)?, &mut bytes);
+    let element = match row.kind {
+        _ if base_type::exactly(of).is_some() => return Some(()),
+        b'd' => return renumber(row.base, rest, new_oid),
+        b'c' => {
+            for _ in 0..word(rest, &|count| count)? {
+                let field = word(rest, new_oid)?;
+                item(field, rest, new_oid)?;
+            }
+            return Some(());
+        }
+        b'r' => rest.split_off_first_mut().and(builtin::range_subtype(of))?,
+        b'm' => word(rest, &|count| count).and(builtin::multirange_range(of))?,
+        _ if row.category == b'A' => {
+            let (dimensions, _flags) = (word(rest, &|count| count)?, word(rest, &|flags| flags)?);
+            word(rest, new_oid)?;
+            rest.split_off_mut(..DIMENSION_BYTES * dimensions as usize)?;
+            row.elem
+        }
+        _ if row.namespace == PG_CATALOG && row.name.starts_with("reg") => return word(rest, new_oid).map(drop),
+        _ => return Some(()),
+    };
+    while !rest.is_empty() {
+        item(element, rest, new_oid)?;
+    }
+    Some(())
+}
+
+/// Reads a number of four bytes, and writes `new` of it in its place.
+fn word(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
+    let bytes = rest.split_off_mut(..4)?.first_chunk_mut::<4>()?;
+    let old = u32::from_be_bytes(*bytes);
+    *bytes = new(old).to_be_bytes();
+    Some(old)
+}
+
+/// A value behind its length, which is -1 for NULL.
+fn item(of: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+    match word(rest, &|length| length)? {
+        u32::MAX => Some(()),
+        length => renumber(of, rest.split_off_mut(..length as usize)?, new_oid),
+    }
+}

@@ -1,0 +1,221 @@
+//! Values outside of statements: text and binary forms of a type, and texts that name one.
+
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
+
+use crate::{
+    Facts, Names,
+    catalog::{
+        types,
+        types::{below_domains, use_learned_for},
+    },
+    compat::{fifteen, nested_domains},
+    extensions::base_type::{catalog, forms},
+    runtime::Runtime,
+};
+
+/// The name of a type with its modifier: `numeric(50,2)`, `interval(3)`.
+pub fn shown_with(oid: u32, type_mod: i32) -> String {
+    types::shown_with(oid, type_mod, &Runtime::for_type(&Facts::default(), oid))
+}
+
+/// The built-in type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
+pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
+    named_among(text, &Names::new(), facts)
+}
+
+/// The same among the built-in types and those of `names`.
+pub fn named_among(text: &str, names: &Names, facts: &Facts) -> Result<(u32, i32)> {
+    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))??;
+    catalog::check_modifier(oid, type_mod)?;
+    Ok((oid, type_mod))
+}
+
+/// The input function. 22P02 and the like.
+pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value> {
+    forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
+}
+
+/// The same for the types whose input needs no session, which is much faster: booleans, integers, floats, `oid`, `bytea` and `uuid`.
+pub fn plain_input(of: u32, text: &str) -> Result<Value> {
+    let text = &*fifteen::input_text(of, text)?;
+    let value = match of {
+        oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
+        oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
+        oid::INT4 => rupg_types::int4_in(text).map(Value::Int4),
+        oid::INT8 => rupg_types::int8_in(text).map(Value::Int8),
+        oid::FLOAT4 => rupg_types::float4_in(text).map(Value::Float4),
+        oid::FLOAT8 => rupg_types::float8_in(text).map(Value::Float8),
+        oid::OID => rupg_types::oid_in(text).map(Value::Oid),
+        oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
+        oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
+        _ => return input(of, -1, text, &Facts::default()),
+    };
+    value.map_err(rupg_func::type_error)
+}
+
+/// Refuses a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields of rows.
+pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
+    if type_mod < 0 || crate::oids::object_of(oid).is_none() {
+        return Ok(value);
+    }
+    use_learned_for(oid);
+    forms::fit(oid, value, type_mod)
+}
+
+/// 23514 or 23502 for a value that its domain refuses, or the domain of one of its parts.
+pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
+    if crate::oids::object_of(oid).is_none() {
+        return Ok(());
+    }
+    let runtime = Runtime::for_type(facts, oid);
+    let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
+    check().or_else(|error| match types::names_of(oid) {
+        // The thread knows only types. Loading functions costs time, so it waits until a constraint misses one.
+        Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
+            types::use_names(&names);
+            crate::functions::own::register();
+            check()
+        }
+        _ => Err(error),
+    })
+}
+
+/// The output function; `None` for NULL.
+pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
+    if value.is_null() {
+        return Ok(None);
+    }
+    Runtime::for_type(facts, oid).output(oid, value).map(Some)
+}
+
+/// The output function of `real` and `double precision`; nothing for other values.
+pub fn show_float(value: &Value, extra_float_digits: i32, out: &mut String) {
+    let mut text = Vec::with_capacity(32);
+    match value {
+        Value::Float4(number) => rupg_types::float4_out(*number, extra_float_digits, &mut text),
+        Value::Float8(number) => rupg_types::float8_out(*number, extra_float_digits, &mut text),
+        _ => {}
+    }
+    out.push_str(&String::from_utf8_lossy(&text));
+}
+
+/// The binary form of a `tsquery` without operands.
+const EMPTY_QUERY: &[u8] = &[0; 4];
+
+/// The length of the binary form of an `oidvector` or `int2vector` without elements.
+const EMPTY_VECTOR_BYTES: usize = 20;
+
+/// The receive function, of a value's binary form. 22P03.
+pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
+    use_learned_for(oid);
+    let (oid, type_mod) = below_domains(oid, type_mod);
+    if let Some(value) = forms::receive(oid, type_mod, bytes) {
+        return value;
+    }
+    let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
+    let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
+    match element {
+        // PostgreSQL sends these three and refuses to receive them. Tables and results keep them.
+        _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
+            input(oid, type_mod, "", facts)
+        }
+        None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", facts),
+        None if oid == oid::TIMETZ
+            && let Some(value) = far_zone(bytes) =>
+        {
+            Ok(value)
+        }
+        None if is_row(oid) => receive_row(&mut Recv::new(bytes), facts),
+        Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ) => {
+            let mut failed = None;
+            let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
+                let received = match element {
+                    oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), facts),
+                    _ => receive_row(bytes, facts),
+                };
+                Ok(received.unwrap_or_else(|error| {
+                    failed.get_or_insert(error);
+                    Value::Null
+                }))
+            })?;
+            failed.map_or_else(|| Ok(Value::Array(Box::new(array))), Err)
+        }
+        None if builtin::range_subtype(oid).is_some_and(is_row) => receive_range(oid, bytes, facts),
+        None if builtin::multirange_range(oid).and_then(builtin::range_subtype).is_some_and(is_row) => {
+            let range = builtin::multirange_range(oid).unwrap_or_default();
+            let mut ranges = Vec::new();
+            multirange_recv(&mut Recv::new(bytes), |bytes| {
+                if let Value::Range(range) = receive_range(range, bytes, facts)? {
+                    ranges.push(*range);
+                }
+                Ok::<(), rupg_common::Error>(())
+            })?;
+            Ok(Value::Multirange(ranges))
+        }
+        _ => rupg_func::receive(oid, bytes, type_mod, 1, &Runtime::for_type(facts, oid)),
+    }
+}
+
+/// A `timetz` whose zone is 16 hours to a week from UTC. `AT TIME ZONE` gives such values.
+fn far_zone(bytes: &[u8]) -> Option<Value> {
+    const HOUR_S: u32 = 3600;
+    const DAY_US: i64 = 86_400_000_000;
+    let (time, zone) = bytes.split_first_chunk()?;
+    let (time, zone) = (i64::from_be_bytes(*time), i32::from_be_bytes(zone.try_into().ok()?));
+    let is_far = (16 * HOUR_S..=168 * HOUR_S).contains(&zone.unsigned_abs());
+    (is_far && (0..=DAY_US).contains(&time)).then_some(Value::TimeTz(time, zone))
+}
+
+/// `range_recv` of a range over rows.
+fn receive_range(oid: u32, bytes: &[u8], facts: &Facts) -> Result<Value> {
+    let (flags, lower, upper) = range_recv(&mut Recv::new(bytes)).map_err(rupg_func::type_error)?;
+    let subtype = builtin::range_subtype(oid).unwrap_or_default();
+    let bound = |bytes: Option<&[u8]>| bytes.map_or(Ok(Value::Null), |bytes| receive(subtype, -1, bytes, facts));
+    Ok(Value::Range(Box::new(Range { flags, lower: bound(lower)?, upper: bound(upper)? })))
+}
+
+/// `record_recv`: the number of fields, then type, length and bytes of each.
+fn receive_row(bytes: &mut Recv<'_>, facts: &Facts) -> Result<Value> {
+    let count = usize::try_from(bytes.i32()?).unwrap_or(0);
+    let (mut types, mut values) = (Vec::new(), Vec::new());
+    for _ in 0..count {
+        let oid = bytes.u32()?;
+        types.push(oid);
+        values.push(match usize::try_from(bytes.i32()?) {
+            Ok(length) => receive(oid, -1, bytes.bytes(length)?, facts)?,
+            Err(_) => Value::Null,
+        });
+    }
+    Ok(Value::Record(Box::new(Record::new(types, values))))
+}
+
+/// The send function; the value must not be NULL.
+pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
+    use_learned_for(oid);
+    let mut out = Vec::new();
+    rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
+    Ok(out)
+}
+
+impl Names {
+    /// The input function of a type whose values are names: `regclass` and its kin. 42P01, 42704, 42883.
+    pub fn input(&self, oid: u32, text: &str, facts: &Facts) -> Result<Value> {
+        rupg_func::input(oid, text, -1, &Runtime::naming(facts, self))
+    }
+    /// The binary form of a value whose type is known here: a row with the rows of tables in it.
+    pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
+        crate::catalog::thread_types::include(self.types());
+        let mut out = Vec::new();
+        rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
+        Ok(out)
+    }
+    /// The text of a value whose type, or what it names, is known here: rows of tables and views, `regclass` and its kin.
+    pub fn output(&self, oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
+        if value.is_null() {
+            return Ok(None);
+        }
+        Runtime::for_output(facts, self).output(oid, value).map(Some)
+    }
+}

@@ -1,0 +1,243 @@
+//! Bytes that compare as PostgreSQL compares the values of a type: equal values have equal bytes (1.0 and 1.00, `1 month` and `30 days`).
+//! PURE.
+
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
+
+use crate::{Facts, catalog::types::use_learned_for, extensions::base_type, values::io};
+
+const DAY_US: i128 = 86_400_000_000;
+const DAYS_OF_A_MONTH: i128 = 30;
+
+/// The type has such bytes.
+pub fn has(oid: u32) -> bool {
+    if base_type::below(oid).is_some() {
+        return true;
+    }
+    let oid = rupg_func::base_type(oid);
+    matches!(oid, oid::NUMERIC | oid::INTERVAL | oid::TIME | oid::TIMETZ | oid::BPCHAR)
+        || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'e')
+}
+
+/// Values of the type are equal when their binary forms are.
+pub fn is_bytewise(oid: u32) -> bool {
+    use_learned_for(oid);
+    if base_type::below(oid).is_some() {
+        return false;
+    }
+    let oid = rupg_func::base_type(oid);
+    let subtype = builtin::range_subtype(oid);
+    match builtin::type_by_oid(oid) {
+        Some(row) if row.kind == b'e' => true,
+        Some(row) if row.category == b'A' => is_bytewise(row.elem),
+        _ if RegKind::from_oid(oid).is_some() => true,
+        _ if subtype.is_some() => subtype.is_some_and(is_bytewise),
+        _ => matches!(
+            oid,
+            oid::BOOL
+                | oid::BYTEA
+                | oid::CHAR
+                | oid::NAME
+                | oid::INT2
+                | oid::INT4
+                | oid::INT8
+                | oid::TEXT
+                | oid::VARCHAR
+                | oid::OID
+                | oid::DATE
+                | oid::TIME
+                | oid::TIMETZ
+                | oid::TIMESTAMP
+                | oid::TIMESTAMPTZ
+                | oid::UUID
+                | oid::INET
+                | oid::CIDR
+                | oid::MACADDR
+                | oid::MACADDR8
+                | oid::BIT
+                | oid::VARBIT
+                | oid::MONEY
+        ),
+    }
+}
+
+/// True when the type has a btree operator class, so that its values can be keys.
+pub fn is_ordered(oid: u32) -> bool {
+    use_learned_for(oid);
+    rupg_analyze::sort_operators(oid).0 != 0
+}
+
+/// The binary form of the one value that stands for all values equal to this one. 22P03 for bytes that are no value of the type.
+pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
+    let mut value = io::receive(oid, -1, binary, &Facts::default())?;
+    make_canonical(oid, &mut value)?;
+    io::send(oid, &value)
+}
+
+fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
+    let base = rupg_func::base_type(of);
+    let bounds = |range: &mut Range| {
+        let subtype = builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).unwrap_or_default();
+        [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
+    };
+    match value {
+        // Adding zero makes 0 of -0.
+        Value::Float4(number) => *number = if number.is_nan() { f32::NAN } else { *number + 0.0 },
+        Value::Float8(number) => *number = if number.is_nan() { f64::NAN } else { *number + 0.0 },
+        Value::Numeric(number) => {
+            let mut digits = Vec::new();
+            rupg_types::numeric_out(number, &mut digits);
+            *number = rupg_types::numeric_in(&without_zeros(&String::from_utf8_lossy(&digits)), -1)?;
+        }
+        Value::Interval(interval) => *interval = in_days(span(interval)),
+        Value::Text(text) if base == oid::BPCHAR => text.truncate(text.trim_end_matches(' ').len()),
+        Value::Text(text) if base == oid::JSONB => *text = without_zeros(text),
+        Value::Text(text) => {
+            if let Some((_, base)) = base_type::below(of) {
+                *text = (base.canonical)(text)?;
+            }
+        }
+        Value::Array(array) => {
+            let element = rupg_analyze::types::element(base);
+            array.values.iter_mut().flatten().try_for_each(|value| make_canonical(element, value))?;
+        }
+        Value::Record(row) => {
+            row.types.iter().zip(&mut row.values).try_for_each(|(of, value)| make_canonical(*of, value))?;
+        }
+        Value::Range(range) => bounds(range)?,
+        Value::Multirange(ranges) => ranges.iter_mut().try_for_each(bounds)?,
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The output of a numeric or of `jsonb` without zeros at the end of fractions.
+pub(crate) fn without_zeros(text: &str) -> String {
+    let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
+    while let Some(letter) = rest.next() {
+        out.push(letter);
+        match letter {
+            '"' => in_string = !in_string,
+            '\\' => out.extend(rest.next()),
+            '.' if !in_string => {
+                out.extend(std::iter::from_fn(|| rest.next_if(char::is_ascii_digit)));
+                out.truncate(out.trim_end_matches('0').trim_end_matches('.').len());
+            }
+            _ => {}
+        }
+    }
+    out
+}
+
+/// Microseconds of an interval, as PostgreSQL compares it: a month has 30 days, a day 24 hours.
+fn span(value: &Interval) -> i128 {
+    i128::from(value.time) + (i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day)) * DAY_US
+}
+
+/// The interval of this span with as many days as fit.
+fn in_days(mut span: i128) -> Interval {
+    let [day, month] = [DAY_US, DAYS_OF_A_MONTH * DAY_US].map(|unit| {
+        let count = (span / unit).clamp(i32::MIN.into(), i32::MAX.into());
+        span -= count * unit;
+        count as i32
+    });
+    Interval { time: span as i64, day, month }
+}
+
+/// Appends the bytes of a value that is not NULL, of a type that [`has`] them.
+pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    match value {
+        Value::Numeric(value) => numeric(value, out),
+        Value::Interval(value) => out.extend_from_slice(&(span(value) ^ i128::MIN).to_be_bytes()),
+        Value::Time(value) => out.extend_from_slice(&value.to_be_bytes()),
+        // The same moment first, then the zone.
+        Value::TimeTz(value, zone) => {
+            let moment = value + i64::from(*zone) * 1_000_000;
+            out.extend_from_slice(&(moment ^ i64::MIN).to_be_bytes());
+            out.extend_from_slice(&(zone ^ i32::MIN).to_be_bytes());
+        }
+        Value::Text(value) => match base_type::below(oid) {
+            Some((_, base)) => out.extend_from_slice((base.sort_key)(value)?.as_bytes()),
+            None => out.extend_from_slice(value.trim_end_matches(' ').as_bytes()),
+        },
+        Value::Oid(label) => {
+            let place = builtin::enum_label_place(*label).unwrap_or_default() as u32;
+            out.extend_from_slice(&place.to_be_bytes());
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// A class, the weight, the digits from 1 and an end; below zero all of it but the class is flipped.
+fn numeric(value: &Numeric, out: &mut Vec<u8>) {
+    let negative = match value.sign() {
+        NumericSign::NegativeInfinity => return out.push(0),
+        NumericSign::Infinity => return out.push(4),
+        NumericSign::NaN => return out.push(5),
+        _ if value.digits().is_empty() => return out.push(2),
+        sign => sign == NumericSign::Negative,
+    };
+    out.push(if negative { 1 } else { 3 });
+    let start = out.len();
+    out.extend_from_slice(&(value.weight() ^ i16::MIN).to_be_bytes());
+    for digit in value.digits() {
+        out.extend_from_slice(&(digit + 1).to_be_bytes());
+    }
+    out.extend_from_slice(&[0, 0]);
+    if negative {
+        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cmp::Ordering;
+
+    use super::*;
+
+    fn compared(oid: u32, texts: &[&str]) {
+        let facts = Facts::default();
+        let value = |text: &&str| io::input(oid, -1, text, &facts).unwrap();
+        let key = |value: &Value| {
+            let mut out = Vec::new();
+            write(oid, value, &mut out).unwrap();
+            out
+        };
+        for a in texts {
+            for b in texts {
+                let (left, right) = (value(a), value(b));
+                let wanted: Ordering = rupg_func::compare(oid, &left, oid, &right).unwrap();
+                assert_eq!(key(&left).cmp(&key(&right)), wanted, "{a} and {b}");
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_compare_as_values_do() {
+        compared(
+            oid::NUMERIC,
+            &[
+                "-Infinity",
+                "-10000",
+                "-9999.5",
+                "-1.0",
+                "-1",
+                "-0.00001",
+                "0",
+                "0.000",
+                "0.1",
+                "0.10",
+                "1e20",
+                "1e-20",
+                "NaN",
+                "Infinity",
+            ],
+        );
+        compared(oid::INTERVAL, &["1 month", "30 days", "720 hours", "-1 month", "0", "1 microsecond", "178000 years"]);
+        compared(oid::TIME, &["00:00", "12:34:56.789", "24:00"]);
+        compared(oid::TIMETZ, &["12:00+00", "13:00+01", "12:00-05", "00:00+14", "24:00-12"]);
+        compared(oid::BPCHAR, &["a", "a  ", "ab", "", "b"]);
+    }
+}

@@ -1,0 +1,155 @@
+//! The terms of inverted indexes: which terms a value has, and which terms an operator needs of a value. PURE.
+//!
+//! | type | terms | operators |
+//! | --- | --- | --- |
+//! | `jsonb` | each scalar with the keys above it; each key and string at the top | `@>` `?` `?\|` `?&` |
+//! | array | each element | `@>` `&&` |
+//! | `tsvector` | each lexeme | `@@` |
+//! | `text` | each run of three letters or digits, in lower case | `LIKE` `ILIKE` `=` |
+//!
+//! A value for which the operator is true always satisfies the [`Search`]. The reverse need not hold, because the scan checks each row again.
+//! Terms are stored, so a change of their bytes is a change of the format.
+
+use std::collections::BTreeSet;
+
+use rupg_common::Result;
+use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, oid};
+
+use crate::values::{io, keys};
+
+/// A longer term is cut, and stands for all terms that begin alike.
+const MAX_TERM_BYTES: usize = 200;
+/// Items of a `tsquery` at most. It bounds the recursion.
+const MAX_QUERY_ITEMS: usize = 256;
+
+/// A condition on the terms of a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// The value has this term.
+    Term(Vec<u8>),
+    /// The value has a term that begins with these bytes of UTF-8.
+    Prefix(Vec<u8>),
+    /// All of these hold. An empty list says nothing.
+    All(Vec<Search>),
+    /// One of these holds.
+    Any(Vec<Search>),
+}
+
+/// Values of the type have terms.
+pub fn has(of: u32) -> bool {
+    matches!(of, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
+        || (crate::catalog::types::is_array(of) && keys::is_bytewise(of))
+}
+
+fn cut(parts: &[&[u8]]) -> Vec<u8> {
+    parts.iter().copied().flatten().copied().take(MAX_TERM_BYTES).collect()
+}
+
+/// The terms of a value. NULL has none.
+pub fn of(of: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
+    Ok(match value {
+        Value::Text(text) if of == oid::JSONB => of_json(&JsonTree::parse(text)?),
+        Value::Text(text) => trigrams(text),
+        Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| cut(&[lexeme.word.as_bytes()])).collect(),
+        Value::Array(array) => {
+            let element = rupg_analyze::types::element(rupg_func::base_type(of));
+            array.values.iter().flatten().map(|value| Ok(cut(&[&io::send(element, value)?]))).collect::<Result<_>>()?
+        }
+        _ => BTreeSet::new(),
+    })
+}
+
+/// [`search`] knows this operator for a value of type `subject`, which [`has`] terms.
+pub fn serves(subject: u32, operator: &str) -> bool {
+    match subject {
+        oid::JSONB => matches!(operator, "@>" | "?" | "?|" | "?&"),
+        oid::TSVECTOR => operator == "@@",
+        oid::TEXT | oid::VARCHAR => matches!(operator, "~~" | "~~*" | "="),
+        _ => matches!(operator, "@>" | "&&"),
+    }
+}
+
+/// What `value OPERATOR operand` needs of a value of type `subject`. `None`: terms do not help.
+pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<Search> {
+    let each = |terms: BTreeSet<Vec<u8>>| terms.into_iter().map(Search::Term).collect();
+    let is_text = matches!(subject, oid::TEXT | oid::VARCHAR);
+    Some(match (operator, operand) {
+        ("@>", _) => Search::All(each(of(subject, operand).ok()?)),
+        ("&&", Value::Array(_)) => Search::Any(each(of(subject, operand).ok()?)),
+        ("?", Value::Text(key)) => Search::Term(top_key(key)),
+        ("?|" | "?&", Value::Array(keys)) => {
+            let terms = keys
+                .values
+                .iter()
+                .flatten()
+                .map(|key| if let Value::Text(key) = key { Some(top_key(key)) } else { None });
+            let terms = each(terms.collect::<Option<_>>()?);
+            if operator == "?|" { Search::Any(terms) } else { Search::All(terms) }
+        }
+        ("@@", Value::TsQuery(items)) if subject == oid::TSVECTOR && items.len() <= MAX_QUERY_ITEMS => {
+            of_query(items, 0)
+        }
+        // `%`, `_` and `\` are no letters, so every trigram of the pattern stands in a text that matches.
+        ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => Search::All(each(trigrams(pattern))),
+        _ => return None,
+    })
+}
+
+/// Every `tsvector` that has one of the terms of this operand matches it.
+pub fn is_exact_union(operand: &Value) -> bool {
+    let is_plain = |item: &QueryItem| match item {
+        QueryItem::Operand { word, weight, .. } => *weight == 0 && word.len() < MAX_TERM_BYTES,
+        QueryItem::Operator { op, .. } => *op == TSQUERY_OR,
+    };
+    matches!(operand, Value::TsQuery(items) if (1..=MAX_QUERY_ITEMS).contains(&items.len()) && items.iter().all(is_plain))
+}
+
+fn top_key(key: &str) -> Vec<u8> {
+    cut(&[b"?", key.as_bytes()])
+}
+
+/// Arrays add nothing to a path, because containment ignores the places of their elements.
+fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
+    let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
+    while let Some((at, path)) = next.pop() {
+        let scalar = match tree.item(at) {
+            JsonItem::Array(elements) => {
+                next.extend(elements.iter().map(|element| (*element, path.clone())));
+                continue;
+            }
+            JsonItem::Object(fields) => {
+                terms.extend(fields.iter().filter(|_| path.is_empty()).map(|(key, _)| top_key(key)));
+                next.extend(fields.iter().map(|(key, field)| (*field, cut(&[&path, b".", key.as_bytes()]))));
+                continue;
+            }
+            JsonItem::String(text) if path.is_empty() => top_key(text),
+            JsonItem::String(text) => cut(&[&path, b"\"", text.as_bytes()]),
+            JsonItem::Number | JsonItem::Bool(_) | JsonItem::Null => {
+                cut(&[&path, b"=", keys::without_zeros(tree.text(at)).as_bytes()])
+            }
+        };
+        terms.insert(scalar);
+    }
+    terms
+}
+
+fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
+    // Lower case has two sigmas, and may keep the dot of a capital I as a letter of its own.
+    let letters = text.chars().flat_map(char::to_lowercase).filter(|letter| *letter != '\u{307}');
+    let letters: Vec<char> = letters.map(|letter| if letter == 'ς' { 'σ' } else { letter }).collect();
+    let runs = letters.windows(3).filter(|run| run.iter().all(|letter| letter.is_alphanumeric()));
+    runs.map(|run| String::from_iter(run).into_bytes()).collect()
+}
+
+/// An operator's right operand is the next item.
+fn of_query(items: &[QueryItem], at: usize) -> Search {
+    match items.get(at) {
+        Some(QueryItem::Operand { word, prefix: true, .. }) => Search::Prefix(cut(&[word.as_bytes()])),
+        Some(QueryItem::Operand { word, .. }) => Search::Term(cut(&[word.as_bytes()])),
+        Some(QueryItem::Operator { op: TSQUERY_NOT, .. }) | None => Search::All(Vec::new()),
+        Some(QueryItem::Operator { op, left, .. }) => {
+            let both = vec![of_query(items, at + 1), of_query(items, at + (*left).max(1) as usize)];
+            if *op == TSQUERY_OR { Search::Any(both) } else { Search::All(both) }
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Calls of window functions, and frame clauses (PostgreSQL manual, 4.2.8 and 9.22). The executor moves through the rows.
+
+use std::sync::Arc;
+
+use rupg_analyze::{Aggref, Expr, ExprKind, Frame, FrameBound, FrameMode, NullTreatment};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::Value;
+
+use crate::{
+    Runtime,
+    aggregate::AggregateFunction,
+    eval::{Environment, LazyProgram, Scalar, function, function::Function},
+    parse::parsed::not_yet,
+    tree,
+    tree::Volatility,
+};
+
+/// A call with OVER in a plan.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WindowCall(LazyProgram<WindowFunction>);
+
+/// A compiled call with OVER.
+pub enum WindowFunction {
+    /// `row_number()`.
+    RowNumber,
+    /// `rank()`.
+    Rank,
+    /// `dense_rank()`.
+    DenseRank,
+    /// `percent_rank()`.
+    PercentRank,
+    /// `cume_dist()`.
+    CumeDist,
+    /// `ntile(buckets)`.
+    Ntile(Scalar),
+    /// `lead` and `lag`.
+    Shift {
+        /// 1 for `lead`, −1 for `lag`.
+        direction: i64,
+        /// Evaluated for the other row.
+        value: Scalar,
+        /// In rows; 1 if absent.
+        offset: Option<Scalar>,
+        /// The result if there is no such row.
+        default: Option<Scalar>,
+    },
+    /// `nth_value(value, n)`, and without n `first_value(value)`.
+    NthValue(Scalar, Option<Scalar>),
+    /// `last_value(value)`.
+    LastValue(Scalar),
+    /// An aggregate over the frame.
+    Aggregate {
+        /// The aggregate.
+        function: Box<AggregateFunction>,
+        /// Rows that leave the frame can be removed from the accumulator.
+        is_moving: bool,
+    },
+}
+
+impl WindowCall {
+    /// `expr` is a `Window` over registers.
+    pub fn new(expr: Expr) -> Self {
+        WindowCall(LazyProgram::new(expr))
+    }
+
+    /// The call.
+    pub fn expr(&self) -> &Expr {
+        self.0.expr()
+    }
+
+    /// The compiled call, which always has the same frame. 0A000 for a function without an implementation.
+    #[inline]
+    pub fn function(&self, frame: &WindowFrame, runtime: &Runtime<'_>) -> Result<&WindowFunction> {
+        self.0.get(|expr| compile(expr, frame.frame(), runtime))
+    }
+}
+
+fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFunction> {
+    let ExprKind::Window(call) = &expr.kind else { return Err(Error::internal("an expression has no OVER")) };
+    if call.nulls != NullTreatment::None {
+        return Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULLS\""));
+    }
+    if call.agg {
+        let aggregate = Aggref {
+            oid: call.oid,
+            kind: b'n',
+            args: call.args.clone(),
+            nargs: call.args.len(),
+            filter: call.filter.clone(),
+            star: call.star,
+            variadic: false,
+            levels_up: 0,
+            direct: Vec::new(),
+            order: Vec::new(),
+            distinct: Vec::new(),
+        };
+        // Removing a row evaluates its arguments again, so they must repeat.
+        let may_move = frame.start_bound() != FrameBound::UnboundedPreceding
+            && tree::behaviour(expr).0 != Volatility::Volatile
+            && expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(())).is_none();
+        let function = Box::new(AggregateFunction::new(&aggregate, expr.ty, may_move, runtime)?);
+        return Ok(WindowFunction::Aggregate { is_moving: may_move && function.start().is_invertible(), function });
+    }
+    let row = function::catalog_row(call.oid, runtime)?;
+    let [first, second, third] = [0, 1, 2].map(|at| call.args.get(at).cloned().map(Scalar::new));
+    let name = row.src.trim_end_matches("_and_default").trim_end_matches("_with_offset");
+    Ok(match (name.strip_prefix("window_").unwrap_or_default(), first) {
+        ("row_number", _) => WindowFunction::RowNumber,
+        ("rank", _) => WindowFunction::Rank,
+        ("dense_rank", _) => WindowFunction::DenseRank,
+        ("percent_rank", _) => WindowFunction::PercentRank,
+        ("cume_dist", _) => WindowFunction::CumeDist,
+        ("ntile", Some(buckets)) => WindowFunction::Ntile(buckets),
+        ("lead", Some(value)) => WindowFunction::Shift { direction: 1, value, offset: second, default: third },
+        ("lag", Some(value)) => WindowFunction::Shift { direction: -1, value, offset: second, default: third },
+        ("first_value" | "nth_value", Some(value)) => WindowFunction::NthValue(value, second),
+        ("last_value", Some(value)) => WindowFunction::LastValue(value),
+        _ => return Err(not_yet(&format!("window function {}", function::signature(row)))),
+    })
+}
+
+/// The frame clause of a window in a plan.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WindowFrame {
+    frame: Arc<Frame>,
+    offsets: [Option<Scalar>; 2],
+}
+
+/// One end of a frame, relative to the current row.
+#[derive(Default)]
+pub enum FrameEdge {
+    /// The first or the last row of the partition.
+    #[default]
+    Unbounded,
+    /// So many rows later; negative for earlier.
+    Rows(i64),
+    /// So many peer groups later; negative for earlier.
+    Groups(i64),
+    /// A distance between values of the sort key.
+    Range(Box<RangeEdge>),
+}
+
+/// `RANGE offset PRECEDING` or `FOLLOWING` (manual, 67.3, `in_range`).
+pub struct RangeEdge {
+    in_range: Function,
+    offset: Value,
+    is_end: bool,
+    is_preceding: bool,
+    is_ascending: bool,
+    nulls_first: bool,
+}
+
+impl RangeEdge {
+    /// Whether a row with this sort key comes before the edge. The end of a frame lies after its last row.
+    /// 22013 for a negative offset.
+    pub fn follows(&self, key: &Value, current: &Value, runtime: &Runtime<'_>) -> Result<bool> {
+        match (key.is_null(), current.is_null()) {
+            (true, true) => Ok(self.is_end),
+            (false, false) => {
+                let [subtracts, less] =
+                    [self.is_preceding, self.is_end].map(|flag| Value::Bool(flag == self.is_ascending));
+                let is_inside = self
+                    .in_range
+                    .call(&[key.clone(), current.clone(), self.offset.clone(), subtracts, less], runtime)?;
+                Ok(is_inside == Value::Bool(self.is_end))
+            }
+            (key_is_null, _) => Ok(key_is_null == self.nulls_first),
+        }
+    }
+}
+
+impl WindowFrame {
+    /// The offsets of `frame` read only parameters, subplans and outer registers.
+    pub fn new(frame: Frame) -> Self {
+        WindowFrame {
+            offsets: [&frame.start, &frame.end].map(|offset| offset.clone().map(Scalar::new)),
+            frame: Arc::new(frame),
+        }
+    }
+
+    /// The clause.
+    pub fn frame(&self) -> &Frame {
+        &self.frame
+    }
+
+    /// Its offsets.
+    pub fn exprs(&self) -> impl Iterator<Item = &Expr> {
+        self.offsets.iter().flatten().map(Scalar::expr)
+    }
+
+    /// Evaluates the start and the end. 22004 for a NULL offset, 22013 for a negative count.
+    pub fn edges(&self, environment: &mut dyn Environment) -> Result<[FrameEdge; 2]> {
+        Ok([self.edge(false, environment)?, self.edge(true, environment)?])
+    }
+
+    fn edge(&self, is_end: bool, environment: &mut dyn Environment) -> Result<FrameEdge> {
+        let frame = self.frame();
+        let (bound, in_range, name) = match is_end {
+            false => (frame.start_bound(), frame.start_in_range, "starting"),
+            true => (frame.end_bound(), frame.end_in_range, "ending"),
+        };
+        let count = if frame.mode() == FrameMode::Rows { FrameEdge::Rows } else { FrameEdge::Groups };
+        let Some(offset) = &self.offsets[usize::from(is_end)] else {
+            return Ok(if bound == FrameBound::CurrentRow { count(0) } else { FrameEdge::Unbounded });
+        };
+        let refuse = |state, what| Err(Error::new(state, format!("frame {name} offset must not be {what}")));
+        let is_preceding = bound == FrameBound::Preceding;
+        match offset.eval(environment)? {
+            Value::Null => refuse(SqlState::NULL_VALUE_NOT_ALLOWED, "null"),
+            offset if frame.mode() == FrameMode::Range => {
+                let row = function::catalog_row(in_range, environment.runtime())?;
+                let in_range = Function::new(in_range, row.argtypes.to_vec(), row.rettype, environment.runtime())?;
+                let (is_ascending, nulls_first) = (frame.in_range_asc, frame.in_range_nulls_first);
+                Ok(FrameEdge::Range(Box::new(RangeEdge {
+                    in_range,
+                    offset,
+                    is_end,
+                    is_preceding,
+                    is_ascending,
+                    nulls_first,
+                })))
+            }
+            Value::Int8(offset @ 0..) => Ok(count(if is_preceding { -offset } else { offset })),
+            _ => refuse(SqlState::INVALID_PRECEDING_OR_FOLLOWING_SIZE, "negative"),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Conditions with what planning asks about them again and again (PostgreSQL's RestrictInfo).
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use pg::{
+    Value,
+    eval::as_column,
+    operators::{is_leakproof, is_same, without_relabeling},
+    tree::{BoolOp, Expr, ExprKind},
+};
+
+use super::{Goal, Path};
+use crate::{
+    cost::{self, Estimator},
+    plan::{ColumnId, Estimate, Filter, Node, NodeKind, Scalar, SortKey, Values},
+    predicate::{combine, operands},
+};
+
+/// A condition that is no AND.
+#[derive(Debug)]
+pub(crate) struct Condition {
+    pub scalar: Scalar,
+    /// The registers that it reads.
+    pub columns: BTreeSet<ColumnId>,
+    pub is_volatile: bool,
+    pub cost: f64,
+}
+
+/// What is asked of the plan of one relation.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    /// Its rows must meet these.
+    pub conditions: &'a [Rc<Condition>],
+    /// It must assign those of these registers that are its own.
+    pub needed: &'a BTreeSet<ColumnId>,
+    pub goal: &'a Goal,
+}
+
+impl Condition {
+    pub fn new(expr: Expr, estimator: &Estimator) -> Rc<Self> {
+        let (columns, is_volatile, cost) =
+            (estimator.columns(&expr), estimator.is_volatile(&expr), estimator.cost(&expr));
+        Rc::new(Condition { scalar: Scalar::new(expr), columns, is_volatile, cost })
+    }
+
+    /// The conjuncts of expressions, without the constant TRUE.
+    pub fn split(exprs: &[Expr], estimator: &Estimator) -> Vec<Rc<Self>> {
+        let conjuncts = exprs.iter().flat_map(|expr| operands(BoolOp::And, expr));
+        let conjuncts = conjuncts.filter(|expr| expr.as_const() != Some(&Value::Bool(true)));
+        conjuncts.flat_map(|expr| factor(expr, estimator)).map(|expr| Condition::new(expr, estimator)).collect()
+    }
+
+    pub fn expr(&self) -> &Expr {
+        self.scalar.expr()
+    }
+
+    /// It is the constant FALSE or NULL.
+    pub fn is_false(&self) -> bool {
+        self.expr().as_const().is_some_and(|value| *value != Value::Bool(true))
+    }
+
+    /// It tells nothing of a row but by its result.
+    pub fn is_leakproof(&self, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
+        let leak = self.expr().find(0, &mut |expr, _| {
+            let is_safe = match &expr.kind {
+                ExprKind::Func(call) => is_leakproof(call.oid),
+                ExprKind::ScalarArrayOp { func, .. } | ExprKind::Distinct { equal: func, .. } => is_leakproof(*func),
+                ExprKind::Var(_) | ExprKind::Bool(..) | ExprKind::Relabel(..) | ExprKind::RowCompare(_) => true,
+                other => matches!(other, ExprKind::NullTest(..) | ExprKind::BooleanTest(..) | ExprKind::CurrentOf(_)),
+            };
+            (!is_safe && reads_row(expr)).then_some(())
+        });
+        leak.is_none() && !self.is_volatile
+    }
+
+    /// Its cost in whole calls, so that conditions of one cost keep the statement's order, as in PostgreSQL.
+    pub fn calls(&self) -> u64 {
+        (self.cost / cost::OPERATOR).round() as u64
+    }
+}
+
+/// `(a AND b) OR (a AND c)` as `a` and `b OR c`.
+fn factor(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
+    let mut arms = Vec::from_iter(operands(BoolOp::Or, expr).into_iter().map(|arm| operands(BoolOp::And, arm)));
+    let is_among = |part: &Expr, all: &[&Expr]| all.iter().any(|other| is_same(part, other));
+    let mut shared = arms.first().filter(|_| arms.len() > 1).cloned().unwrap_or_default();
+    shared.retain(|part| arms[1..].iter().all(|arm| is_among(part, arm)) && !estimator.is_volatile(part));
+    if shared.is_empty() {
+        return vec![expr.clone()];
+    }
+    arms.iter_mut().for_each(|arm| arm.retain(|part| !is_among(part, &shared)));
+    let rest = arms.iter().all(|arm| !arm.is_empty()).then(|| {
+        combine(
+            BoolOp::Or,
+            arms.into_iter().map(|arm| combine(BoolOp::And, arm.into_iter().cloned().collect())).collect(),
+        )
+    });
+    shared.into_iter().cloned().chain(rest).collect()
+}
+
+/// The cheapest first.
+pub(crate) fn in_test_order(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
+    let mut sorted = Vec::from_iter(conditions);
+    sorted.sort_by_key(|condition| condition.calls());
+    sorted.into_iter().map(|condition| condition.scalar.clone()).collect()
+}
+
+/// Tests conditions above a node that assigns `columns`.
+pub(crate) fn filter(
+    input: Node,
+    conditions: &[Rc<Condition>],
+    columns: &BTreeSet<ColumnId>,
+    estimator: &Estimator,
+) -> Node {
+    if conditions.is_empty() {
+        return input;
+    }
+    let exprs = Vec::from_iter(conditions.iter().map(|condition| condition.expr()));
+    let rows = input.estimate.rows * estimator.selectivity_for(&exprs, &|column| columns.contains(&column));
+    let estimate = cost::per_row(input.estimate, conditions.iter().map(|condition| condition.cost).sum(), rows);
+    Node::new(NodeKind::Filter(Filter { input, conditions: in_test_order(conditions), is_one_time: false }), estimate)
+}
+
+/// The plan of a relation that is known to be empty.
+pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &Goal) -> Path {
+    let values = Values { columns: columns.into_iter().collect(), rows: Vec::new() };
+    Path { node: Node::new(NodeKind::Values(values), Estimate::default()), presorted: goal.order.len() }
+}
+
+impl Goal {
+    /// The time until the consumer has its rows from a plan that is sorted by the first `presorted` keys.
+    pub(crate) fn cost(&self, estimate: Estimate, presorted: usize, estimator: &Estimator) -> f64 {
+        let finished = match presorted {
+            _ if presorted >= self.order.len() => estimate,
+            _ if self.can_hash => cost::blocking(estimate, cost::HASH_PROBE, estimate.rows),
+            0 => cost::sort(estimate, self.rows),
+            _ => {
+                // The first row waits for all that share its sorted keys.
+                let sorted =
+                    BTreeSet::from_iter(self.order[..presorted].iter().flat_map(|(expr, _)| estimator.columns(expr)));
+                let first_group = estimate.rows / estimator.combinations(sorted, f64::INFINITY);
+                return cost::for_rows(cost::incremental_sort(estimate), self.rows.map(|rows| rows + first_group));
+            }
+        };
+        cost::for_rows(finished, self.rows)
+    }
+
+    /// Its first keys, as far as they are among these registers.
+    pub(crate) fn sort_keys(&self, columns: &BTreeSet<ColumnId>) -> Vec<SortKey> {
+        Vec::from_iter(self.order.iter().map_while(|(expr, order)| {
+            let column =
+                as_column(without_relabeling(expr)).filter(|id| columns.contains(id) && order.is_encodable())?;
+            Some(SortKey { column, order: order.clone() })
+        }))
+    }
+}

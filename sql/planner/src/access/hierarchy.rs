@@ -1,0 +1,247 @@
+//! A table of FROM with its partitions or inheritance children (manual, 5.10 and 5.11).
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    rc::Rc,
+    sync::Arc,
+};
+
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+};
+use pg::{
+    eval,
+    oids::oid_of,
+    operators::{Strategy, is_same, order_class},
+    partition_bounds::PartitionBounds,
+    tree::{BoolOp, Expr, ExprKind},
+};
+use table::statistics::LEAST_ROWS;
+
+use super::{AccessCatalog, Condition, Path, Request, TableRelation, index::register, no_rows, scan::StoredTable};
+use crate::{
+    cost,
+    plan::{Append, Branch, Estimate, Node, NodeKind, Pruning, PruningStep, Scalar, ScanColumn, Sort},
+    predicate::{Predicate, Test, datetime_bounds, operands},
+};
+
+/// Plans one table of FROM, for as many sets of conditions as the choice of joins needs.
+pub(crate) struct TableAccess {
+    hierarchy: Hierarchy,
+    root: Member,
+}
+
+/// What all members share.
+struct Hierarchy {
+    relation: TableRelation,
+    /// The conditions of each security level that has some.
+    security: Vec<Vec<Rc<Condition>>>,
+    /// See [`LEAST_ROWS`].
+    is_beside_large_table: bool,
+}
+
+enum Member {
+    Stored(StoredTable),
+    /// A table and all that inherit from it.
+    Inherited(Vec<Member>),
+    Partitioned(Partitions),
+}
+
+struct Partitions {
+    bounds: Arc<PartitionBounds>,
+    /// The partition key, over registers.
+    keys: Vec<Expr>,
+    /// Those that some plan has needed, by their positions in `bounds`.
+    members: BTreeMap<usize, Member>,
+}
+
+impl TableAccess {
+    /// `is_beside_large_table`: the automatic statistics of small tables count too.
+    pub fn new(
+        catalog: &mut dyn AccessCatalog,
+        relation: TableRelation,
+        is_beside_large_table: bool,
+    ) -> SqlResult<Self> {
+        relation.columns.iter().for_each(|(id, _)| catalog.estimator().forget_column(*id));
+        let levels =
+            relation.security.iter().map(|level| Condition::split(std::slice::from_ref(level), catalog.estimator()));
+        let security = levels.filter(|level| !level.is_empty()).collect();
+        let hierarchy = Hierarchy { relation, security, is_beside_large_table };
+        let TableRelation { table, only, .. } = &hierarchy.relation;
+        let root = match table.family.partitioned_by {
+            Some(_) if *only => Member::Inherited(Vec::new()),
+            None if !only && !table.family.children.is_empty() => {
+                let mut members = Vec::new();
+                for oid in catalog.names().family(oid_of(table.id)) {
+                    let table = catalog.table(oid)?;
+                    members.push(hierarchy.member(catalog, table)?);
+                }
+                Member::Inherited(members)
+            }
+            _ => hierarchy.member(catalog, Arc::clone(table))?,
+        };
+        Ok(TableAccess { hierarchy, root })
+    }
+
+    /// At most one row meets these predicates.
+    pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
+        matches!(&self.root, Member::Stored(table) if table.is_unique_for(predicates))
+    }
+
+    pub fn plan(&mut self, catalog: &mut dyn AccessCatalog, request: Request) -> SqlResult<Path> {
+        self.hierarchy.plan(catalog, &mut self.root, request)
+    }
+}
+
+impl Hierarchy {
+    /// The members have the named table's columns, perhaps at other positions.
+    fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
+        let (named, mut columns) = (&self.relation.table, self.relation.columns.clone());
+        for (_, source) in columns.iter_mut().filter(|_| table.id != named.id) {
+            if let ScanColumn::Column(at) = source {
+                let lacks = || SqlError::internal("a table lacks a column of its parent");
+                *at = table.position(&named.columns[*at].name).ok_or_else(lacks)?;
+            }
+        }
+        if table.family.partitioned_by.is_none() {
+            let statistics = catalog.statistics(&table).filter(|known| {
+                self.is_beside_large_table || !known.summary.automatic || known.summary.rows >= LEAST_ROWS
+            });
+            return Ok(Member::Stored(StoredTable::new(catalog, table, columns, statistics)));
+        }
+        let bounds = PartitionBounds::of(catalog.names(), oid_of(table.id))?;
+        let bounds = bounds.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))?;
+        let mut keys = bounds.keys.clone();
+        for key in &mut keys {
+            key.each_mut(0, &mut |expr, _| {
+                if let ExprKind::Var(var) = expr.kind {
+                    let column = usize::try_from(var.attnum - 1).ok().and_then(|at| table.visible().nth(at));
+                    let at = column.map_or(table.columns.len(), |(at, _)| at);
+                    *expr = eval::column(register(&columns, at), expr.ty, expr.typmod);
+                }
+                false
+            });
+        }
+        Ok(Member::Partitioned(Partitions { bounds: Arc::new(bounds), keys, members: BTreeMap::new() }))
+    }
+
+    fn plan(&self, catalog: &mut dyn AccessCatalog, member: &mut Member, request: Request) -> SqlResult<Path> {
+        catalog.check_interrupts()?;
+        match member {
+            Member::Stored(table) => Ok(table.plan(catalog, &self.relation, &self.security, request)),
+            Member::Inherited(members) => {
+                let paths = members.iter_mut().map(|member| self.plan(catalog, member, request));
+                Ok(self.append(paths.collect::<SqlResult<_>>()?, None, false, request))
+            }
+            Member::Partitioned(partitions) => self.plan_partitions(catalog, partitions, request),
+        }
+    }
+
+    fn plan_partitions(
+        &self,
+        catalog: &mut dyn AccessCatalog,
+        partitions: &mut Partitions,
+        request: Request,
+    ) -> SqlResult<Path> {
+        let Partitions { bounds, keys, members } = partitions;
+        let conditions = self.security.iter().flatten().chain(request.conditions).filter(|own| !own.is_volatile);
+        let reads_row =
+            |expr: &Expr| catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|own| own.0 == id));
+        let steps = conditions.flat_map(|condition| pruning_steps(condition.expr(), keys, &reads_row)).collect();
+        let mut pruning = Pruning { bounds: Arc::clone(bounds), steps, branches: Vec::new() };
+        pruning.branches = pruning.by_constants()?;
+        let key_order = request.goal.order.first().filter(|(expr, order)| {
+            let is_key = is_same(expr, &keys[0]) && order_class(expr.ty) == order_class(keys[0].ty);
+            is_key && order.is_encodable() && pruning.branches.iter().all(|at| bounds.is_key_range(*at))
+        });
+        if key_order.is_some_and(|(_, order)| order.descending) {
+            pruning.branches.reverse();
+        }
+        let mut paths = Vec::new();
+        for at in pruning.branches.iter().copied() {
+            let member = match members.entry(at) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(place) => {
+                    let table = catalog.table(bounds.partitions[at])?;
+                    place.insert(self.member(catalog, table)?)
+                }
+            };
+            paths.push(self.plan(catalog, member, request)?);
+        }
+        let pruning = Some(pruning).filter(|own| own.scalars().iter().any(|value| value.expr().as_const().is_none()));
+        Ok(self.append(paths, pruning, key_order.is_some(), request))
+    }
+
+    /// `is_in_order`: the paths follow each other in the order of the goal's first key.
+    fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
+        let columns =
+            Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));
+        if paths.len() <= 1 {
+            return paths.pop().unwrap_or_else(|| no_rows(columns, request.goal));
+        }
+        let mut merge_keys = request.goal.sort_keys(request.needed);
+        merge_keys.truncate(paths.iter().map(|path| path.presorted).max().unwrap_or(0));
+        let presorted = merge_keys.len();
+        let branches = Vec::from_iter(paths.into_iter().map(|Path { mut node, presorted }| {
+            if presorted < merge_keys.len() {
+                let estimate = cost::sort(node.estimate, request.goal.rows);
+                node = Node::new(NodeKind::Sort(Sort { input: node, keys: merge_keys.clone(), presorted }), estimate);
+            }
+            Branch { node, columns: columns.clone() }
+        }));
+        if is_in_order {
+            merge_keys.clear();
+        }
+        let share = pruning.as_ref().map_or(1.0, surviving_share);
+        let sum = |part: fn(&Estimate) -> f64| share * branches.iter().map(|own| part(&own.node.estimate)).sum::<f64>();
+        let (first, total) = (branches[0].node.estimate, sum(|own| own.total));
+        let startup = if merge_keys.is_empty() { first.startup.min(total) } else { sum(|own| own.startup) };
+        let estimate = Estimate { rows: cost::clamp_rows(sum(|own| own.rows)), width: first.width, startup, total };
+        Path {
+            node: Node::new(NodeKind::Append(Append { branches, columns, merge_keys, pruning }), estimate),
+            presorted,
+        }
+    }
+}
+
+/// The share of the branches that a start is expected to keep.
+fn surviving_share(pruning: &Pruning) -> f64 {
+    let has = |wanted: fn(Strategy) -> bool| {
+        pruning.steps.iter().any(|step| match step {
+            PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => wanted(*strategy),
+            _ => false,
+        })
+    };
+    if has(Strategy::is_lower_bound) && has(Strategy::is_upper_bound) {
+        1.0 / pruning.branches.len() as f64
+    } else {
+        1.0
+    }
+}
+
+/// What a condition says of a partition key.
+fn pruning_steps(condition: &Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Vec<PruningStep> {
+    if let ExprKind::Bool(BoolOp::Or, arms) = &condition.kind {
+        let steps = |arm| {
+            Vec::from_iter(operands(BoolOp::And, arm).into_iter().flat_map(|own| pruning_steps(own, keys, reads_row)))
+        };
+        let arms = Vec::from_iter(arms.iter().map(steps));
+        return if arms.iter().any(Vec::is_empty) { Vec::new() } else { vec![PruningStep::Or(arms)] };
+    }
+    let Some(predicate) = Predicate::of(condition, reads_row) else { return Vec::new() };
+    let Some(key) = keys.iter().position(|key| predicate.is_about(key)) else { return Vec::new() };
+    let compare = |strategy, value: &Expr| vec![PruningStep::Compare(key, strategy, Scalar::new(value.clone()))];
+    match predicate.test {
+        Test::Compare(strategy, value) => compare(strategy, value),
+        Test::CompareAcross(strategy, value) => datetime_bounds(strategy, value, predicate.class)
+            .map(|(side, value)| PruningStep::Datetime(key, side, Scalar::new(value)))
+            .collect(),
+        Test::OneOf(values) => {
+            vec![PruningStep::Or(values.into_iter().map(|value| compare(Strategy::Equal, value)).collect())]
+        }
+        Test::ElementOf(array) => vec![PruningStep::Elements(key, Scalar::new(array.clone()))],
+        Test::IsNull(is_null) => vec![PruningStep::IsNull(key, is_null)],
+        Test::Operator(..) => Vec::new(),
+    }
+}

@@ -1,0 +1,65 @@
+//! Proves that conditions imply the predicate of a partial index (manual, 11.8).
+
+use std::cmp::Ordering;
+
+use pg::{
+    Value,
+    operators::{Strategy, compare, is_same},
+    tree::{BoolOp, Expr, ExprKind},
+};
+
+use crate::predicate::{Predicate, Test};
+
+/// `claim` is true of each row for which all `facts` are. None of them is volatile.
+pub(super) fn implies(facts: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
+    match &claim.kind {
+        ExprKind::Const(value) => *value == Value::Bool(true),
+        ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| implies(facts, part, reads_row)),
+        ExprKind::Bool(BoolOp::Or, arms) if arms.iter().any(|arm| implies(facts, arm, reads_row)) => true,
+        _ => facts.iter().any(|fact| match &fact.kind {
+            ExprKind::Bool(BoolOp::And, parts) => implies(&Vec::from_iter(parts), claim, reads_row),
+            ExprKind::Bool(BoolOp::Or, arms) => arms.iter().all(|arm| implies(&[arm], claim, reads_row)),
+            _ => is_same(fact, claim) || by_values(fact, claim, reads_row) == Some(true),
+        }),
+    }
+}
+
+fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
+    let (fact, claim) = (Predicate::of(fact, reads_row)?, Predicate::of(claim, reads_row)?);
+    let holds = |left: &Value, strategy: Strategy, right: &Value| {
+        compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
+    };
+    Some(match (&fact.test, &claim.test) {
+        _ if !is_same(fact.subject, claim.subject) => false,
+        (known, Test::IsNull(is_null)) => matches!(known, Test::IsNull(true)) == *is_null,
+        _ if fact.class != claim.class => false,
+        (Test::Compare(known, value), Test::Compare(wanted, bound)) => {
+            let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
+            match compare(claim.class, value.as_const()?, bound.as_const()?)? {
+                Ordering::Equal => all.into_iter().all(|order| !known.accepts(order) || wanted.accepts(order)),
+                // The subject lies at `value` or beyond it, as seen from `bound`.
+                order => !known.accepts(order.reverse()) && wanted.accepts(order),
+            }
+        }
+        (known, Test::Compare(wanted, bound)) => {
+            let bound = bound.as_const()?;
+            constants(known)?.into_iter().all(|value| holds(value, *wanted, bound))
+        }
+        (known, wanted) => {
+            let allowed = constants(wanted)?;
+            constants(known)?.into_iter().all(|value| allowed.iter().any(|other| holds(value, Strategy::Equal, other)))
+        }
+    })
+}
+
+/// The values of an equality or a list.
+fn constants<'a>(test: &Test<'a>) -> Option<Vec<&'a Value>> {
+    match test {
+        Test::Compare(Strategy::Equal, value) => Some(vec![value.as_const()?]),
+        Test::OneOf(values) => values.iter().map(|value| value.as_const()).collect(),
+        Test::ElementOf(Expr { kind: ExprKind::Const(Value::Array(array)), .. }) => {
+            Some(array.values.iter().flatten().collect())
+        }
+        _ => None,
+    }
+}

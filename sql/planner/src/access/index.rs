@@ -1,0 +1,215 @@
+//! The indexes of a table, over the registers of one relation. The primary key is one of them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::Table;
+use pg::{
+    Runtime,
+    eval::{self, ColumnId, SortOrder, as_column},
+    operators::{case_folded, ignores_case, is_same, order_class, without_relabeling},
+    tree::Expr,
+};
+use table::{
+    codec::{IndexCodec, KeyForm},
+    write::special_indexes,
+};
+
+use crate::{
+    plan::{KeyType, ScanColumn},
+    predicate::{Predicate, Test},
+};
+
+/// An index whose entries are sorted by values.
+pub(super) struct Index {
+    /// `None`: the primary key.
+    pub codec: Option<Arc<IndexCodec>>,
+    pub prefix: Bytes,
+    /// Its own keys, then those of the primary key, by which equal entries are sorted.
+    pub keys: Vec<IndexKey>,
+    /// The number of its own keys.
+    pub own_keys: usize,
+    /// No two rows have the same values that are not NULL.
+    pub is_unique: bool,
+    pub predicate: Option<Expr>,
+}
+
+/// An index whose entries hold terms.
+pub(super) struct InvertedIndex {
+    pub codec: Arc<IndexCodec>,
+    pub keys: Vec<Expr>,
+    /// For each key, whether its type has terms.
+    pub has_terms: Vec<bool>,
+    pub predicate: Option<Expr>,
+}
+
+#[derive(Clone)]
+pub(super) struct IndexKey {
+    pub expr: Expr,
+    pub key_type: KeyType,
+    /// Its position in the table, if it is a column.
+    pub position: Option<usize>,
+    pub is_nullable: bool,
+}
+
+/// How far an index gives an order.
+#[derive(Clone, Copy, Default)]
+pub(super) struct IndexOrder {
+    /// The number of the order's first keys.
+    pub keys: usize,
+    /// The last of them is a text, and only so many of its first characters are sorted.
+    pub kept_characters: Option<usize>,
+}
+
+impl IndexKey {
+    /// The key has the values of `subject`, compared as those of `class`.
+    pub fn has(&self, subject: &Expr, class: u32) -> bool {
+        let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
+        class == self.key_type.class
+            && self.key_type.has_equality()
+            && subject.is_some_and(|own| is_same(own, &self.expr))
+    }
+
+    pub fn is_tested_by(&self, predicate: &Predicate) -> bool {
+        match predicate.test {
+            Test::IsNull(_) => is_same(predicate.subject, &self.expr),
+            _ => self.has(predicate.subject, predicate.class),
+        }
+    }
+}
+
+/// The register of the column at a position. A column without one gets a register that no expression reads.
+pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnId {
+    let found = columns.iter().find(|(_, source)| *source == ScanColumn::Column(at));
+    found.map_or(ColumnId(u32::MAX - at as u32), |(id, _)| *id)
+}
+
+/// The indexes that may be read, the primary key first.
+pub(super) fn of_table(
+    table: &Table,
+    columns: &[(ColumnId, ScanColumn)],
+    runtime: &Runtime,
+) -> (Vec<Index>, Vec<InvertedIndex>) {
+    let keys_of = |form: &KeyForm| {
+        Vec::from_iter(form.columns().iter().map(|&(at, encoding)| {
+            let (of, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
+            let expr = eval::column(register(columns, at), of.pg_type.oid(), of.type_mod);
+            IndexKey { expr, key_type: KeyType::new(of, encoding, None, runtime), position: Some(at), is_nullable }
+        }))
+    };
+    let form = KeyForm::primary(table);
+    let row_keys = keys_of(&form);
+    let secondary = |codec: Arc<IndexCodec>, keys: Vec<IndexKey>, predicate| Index {
+        prefix: codec.form().range().start,
+        is_unique: codec.descriptor.is_strict(),
+        codec: Some(codec),
+        own_keys: keys.len(),
+        keys: [keys, row_keys.clone()].concat(),
+        predicate,
+    };
+    let (prefix, own_keys) = (form.range().start, row_keys.len());
+    let mut sorted =
+        vec![Index { codec: None, prefix, keys: row_keys.clone(), own_keys, is_unique: true, predicate: None }];
+    for index in table.public_indexes() {
+        let codec = Arc::new(IndexCodec::new(table, index));
+        let keys = keys_of(codec.form());
+        sorted.push(secondary(codec, keys, None));
+    }
+    let mut inverted = Vec::new();
+    for codec in special_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
+        let Some(definition) = codec.definition() else { continue };
+        let keys = Vec::from_iter(definition.keys.iter().map(|key| over_registers(key, columns)));
+        let predicate = definition.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
+        if definition.inverted {
+            let has_terms = keys.iter().map(|key| pg::terms::has(key.ty)).collect();
+            inverted.push(InvertedIndex { codec, keys, has_terms, predicate });
+        } else if let Some(keys) = computed_keys(table, &codec, keys, runtime) {
+            sorted.push(secondary(codec, keys, predicate));
+        }
+    }
+    // An index's expressions are analysed with other names than the statement.
+    runtime.activate();
+    (sorted, inverted)
+}
+
+fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &Runtime) -> Option<Vec<IndexKey>> {
+    let keys = exprs.into_iter().zip(codec.form().columns()).map(|(expr, &(at, encoding))| {
+        let key_type = KeyType::new(codec.key_type(at)?, encoding, codec.kept_characters(), runtime);
+        let position = codec.key_column(at);
+        Some(IndexKey { expr, key_type, position, is_nullable: position.is_none_or(|at| table.columns[at].nullable) })
+    });
+    keys.collect()
+}
+
+/// A stored expression names columns by their positions.
+fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
+    let mut expr = stored.clone();
+    expr.each_mut(0, &mut |expr, _| {
+        if let Some(at) = as_column(expr) {
+            *expr = eval::column(register(columns, at.index()), expr.ty, expr.typmod);
+        }
+        false
+    });
+    expr
+}
+
+impl Index {
+    /// The entries give this column.
+    pub fn covers(&self, column: ScanColumn) -> bool {
+        match column {
+            ScanColumn::Column(at) => {
+                let mut keys = self.keys.iter().filter(|key| key.position == Some(at)).peekable();
+                keys.peek().is_some() && keys.all(|key| key.key_type.is_recoverable())
+            }
+            other => matches!(other, ScanColumn::RowKey | ScanColumn::TableOid),
+        }
+    }
+
+    /// At most one of its rows meets these predicates.
+    pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
+        let is_fixed = |key: &IndexKey| predicates.iter().any(|own| own.is_equality() && key.is_tested_by(own));
+        self.is_unique && self.keys[..self.own_keys].iter().all(is_fixed)
+    }
+
+    /// By how many of the first keys of `order` the rows that meet these predicates come sorted.
+    pub fn presorted(&self, order: &[(Expr, SortOrder)], predicates: &[&Predicate], is_backward: bool) -> IndexOrder {
+        let exactly = |keys| IndexOrder { keys, kept_characters: None };
+        let fixing = || predicates.iter().filter(|own| own.is_equality() || matches!(own.test, Test::IsNull(true)));
+        let has_nulls = |key: &IndexKey| {
+            key.is_nullable
+                && !predicates.iter().any(|own| !matches!(own.test, Test::IsNull(true)) && key.is_tested_by(own))
+        };
+        let is_decided = |at: usize| {
+            let key = &self.keys[at];
+            fixing().any(|own| key.is_tested_by(own))
+                || (key.position.is_some() && self.keys[..at].iter().any(|earlier| earlier.position == key.position))
+        };
+        // So many keys tell all rows apart.
+        let is_distinct = self.is_unique && !self.keys[..self.own_keys].iter().any(has_nulls);
+        let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
+        for (sorted, (expr, wanted)) in order.iter().enumerate() {
+            while at < distinct_keys && is_decided(at) {
+                at += 1;
+            }
+            let Some(key) = self.keys[..distinct_keys].get(at) else { break };
+            if !wanted.is_encodable() {
+                return exactly(sorted);
+            } else if fixing().any(|own| own.is_about(expr)) {
+                continue;
+            }
+            let own = key.key_type.encoding;
+            if !(key.has(expr, order_class(expr.ty)) && key.key_type.has_ranges())
+                || (own.descending != wanted.descending) != is_backward
+                || (has_nulls(key) && (own.nulls_first != wanted.nulls_first) != is_backward)
+            {
+                return exactly(sorted);
+            }
+            match key.key_type.kept_characters {
+                None => at += 1,
+                Some(_) if key.key_type.class != pg::oid::TEXT => return exactly(sorted),
+                kept_characters => return IndexOrder { keys: sorted + 1, kept_characters },
+            }
+        }
+        exactly(order.len())
+    }
+}

@@ -1,0 +1,134 @@
+//! Combines indexes for AND and OR (manual, 11.5), and matches conditions to inverted indexes and to `ctid`.
+
+use std::sync::Arc;
+
+use pg::{
+    eval::as_column,
+    oid,
+    operators::Strategy,
+    terms,
+    tree::{BoolOp, Expr, ExprKind},
+};
+
+use super::{
+    bounds::{IndexClause, IndexMatch, contains},
+    index::{Index, InvertedIndex},
+    scan::ScanPlanner,
+};
+use crate::{
+    cost::{HASH_BUILD, ROUND_TRIP, SCAN_ROW, SEEK, list_length},
+    plan::{KeySet, Scalar, ScanColumn, TermSearch},
+    predicate::{Test, operands},
+};
+
+/// The number of terms that a search is expected to read.
+const TERMS: f64 = 3.0;
+
+/// A set of row keys with its estimates.
+pub(super) struct KeySetPath<'a> {
+    pub set: KeySet,
+    pub rows: f64,
+    /// The time of collecting the keys, without the first round trip.
+    pub cost: f64,
+    used: Vec<&'a Expr>,
+}
+
+impl<'a> ScanPlanner<'a> {
+    /// The cheapest set that has all rows of the scan.
+    pub(super) fn key_set(&self) -> Option<KeySetPath<'a>> {
+        self.intersection(&self.clauses, &[])
+    }
+
+    /// A set for the rows that meet `clauses`. They meet `around` too, which may give further bounds.
+    fn intersection(&self, clauses: &[IndexClause<'a>], around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
+        let all = [clauses, around].concat();
+        let mut parts = Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.by_index(index, &all)));
+        parts.retain(|part| clauses.iter().any(|clause| contains(&part.used, clause.expr)));
+        for clause in clauses {
+            let inverted = self.table.inverted.iter().filter(|index| self.has_all_rows(index.predicate.as_ref(), &all));
+            parts.extend(inverted.filter_map(|index| self.by_terms(index, clause)));
+            parts.extend(self.by_ctid(clause).or_else(|| self.union(clause, &all)));
+        }
+        let total = |part: &KeySetPath| part.cost + part.rows * self.fetch_cost();
+        parts.sort_by(|left, right| total(left).total_cmp(&total(right)));
+        parts.into_iter().reduce(|known, part| {
+            let rows = (known.rows * part.rows / self.table.estimate.rows).max(1.0);
+            let cost = known.cost + part.cost + ROUND_TRIP;
+            // Which of two searches is rare is only a guess, and the execution finds out.
+            let are_searches = matches!((&known.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
+            let pays = are_searches || cost + rows * self.fetch_cost() < total(&known);
+            if !pays || part.used.iter().any(|own| contains(&known.used, own)) {
+                return known;
+            }
+            let mut sets = if let KeySet::And(sets) = known.set { sets } else { vec![known.set] };
+            sets.push(part.set);
+            KeySetPath { set: KeySet::And(sets), rows, cost, used: [known.used, part.used].concat() }
+        })
+    }
+
+    fn union(&self, clause: &IndexClause<'a>, around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
+        if !matches!(clause.expr.kind, ExprKind::Bool(BoolOp::Or, _)) || clause.predicate.is_some() {
+            return None;
+        }
+        let (mut sets, mut rows, mut cost) = (Vec::new(), 0.0, 0.0);
+        for arm in operands(BoolOp::Or, clause.expr) {
+            let clauses =
+                operands(BoolOp::And, arm).into_iter().map(|part| IndexClause::new(part, &|expr| self.reads_row(expr)));
+            let part = self.intersection(&Vec::from_iter(clauses), around)?;
+            (rows, cost) = (rows + part.rows, cost + part.cost);
+            sets.push(part.set);
+        }
+        Some(KeySetPath {
+            set: KeySet::Or(sets),
+            rows: self.table.estimate.rows.min(rows),
+            cost,
+            used: vec![clause.expr],
+        })
+    }
+
+    fn by_index(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
+        let found = IndexMatch::new(index, clauses);
+        if found.used.is_empty() || !self.has_all_rows(index.predicate.as_ref(), clauses) {
+            return None;
+        }
+        let ((rows, cost), used) = (self.entries(index, &found), found.used.clone());
+        Some(KeySetPath { set: KeySet::Index(found.into_bounds(index)), rows, cost: cost + rows * HASH_BUILD, used })
+    }
+
+    fn by_terms(&self, index: &InvertedIndex, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+        let predicate = clause.predicate.as_ref()?;
+        let (operator, operand) = match predicate.test {
+            Test::Operator(name, operand) => (name, operand),
+            Test::Compare(Strategy::Equal, operand) if predicate.class == oid::TEXT => ("=", operand),
+            _ => return None,
+        };
+        let key = index.keys.iter().position(|key| predicate.is_about(key))?;
+        if !(index.has_terms[key] && terms::serves(index.keys[key].ty, operator)) {
+            return None;
+        }
+        let search = TermSearch {
+            index: Arc::clone(&index.codec),
+            key,
+            key_type: index.keys[key].ty,
+            operator,
+            operand: Scalar::new(operand.clone()),
+            condition: clause.expr.clone(),
+        };
+        let rows = self.rows_for(&[clause.expr]);
+        let cost = TERMS * (SEEK + rows * (SCAN_ROW + HASH_BUILD));
+        Some(KeySetPath { set: KeySet::Terms(search), rows, cost, used: vec![clause.expr] })
+    }
+
+    fn by_ctid(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+        let predicate = clause.predicate.as_ref()?;
+        let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
+        let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
+        let set = match &predicate.test {
+            _ if !(is_ctid && self.table.has_exact_ctid()) => return None,
+            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) => one(value),
+            Test::OneOf(values) => KeySet::Or(values.iter().copied().map(one).collect()),
+            _ => return None,
+        };
+        Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used: vec![clause.expr] })
+    }
+}

@@ -1,0 +1,22 @@
+//! The choice of an access path for one relation: which index, which spans, which partitions.
+//!
+//! ```text
+//!   conditions ─► hierarchy ─► scan ─┬─► bounds     spans and order of each index
+//!   goal          partitions         └─► key_set    AND and OR of indexes, inverted indexes, ctid
+//! ```
+//!
+//! A condition may read registers of other relations. So the inner side of a lookup join is planned like any other scan.
+
+mod bounds;
+mod condition;
+mod hierarchy;
+mod implication;
+mod index;
+mod key_set;
+mod relation;
+mod scan;
+pub(crate) mod system;
+
+pub(crate) use condition::{Condition, Request, filter, in_test_order, no_rows};
+pub(crate) use hierarchy::TableAccess;
+pub use relation::{AccessCatalog, Goal, Path, TableRelation};

@@ -1,0 +1,296 @@
+//! The cheapest scan of one stored table.
+
+use std::{rc::Rc, sync::Arc};
+
+use catalog::Table;
+use pg::{
+    Value,
+    eval::{SortOrder, as_column},
+    operators::first_characters,
+    tree::{BoolOp, Expr},
+};
+use table::{
+    codec::locator,
+    statistics::{LEAST_ROWS, TableStatistics},
+};
+
+use super::{
+    AccessCatalog, Condition, Path, Request, TableRelation,
+    bounds::{IndexClause, IndexMatch, contains},
+    implication::implies,
+    index::{self, Index, IndexOrder, InvertedIndex},
+};
+use crate::{
+    cost::{self, BYTE, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
+    plan::{Access, ColumnId, Estimate, IndexScan, Node, NodeKind, Project, Scalar, Scan, ScanColumn, Sort, SortKey},
+    predicate::{Predicate, has_parameter, operands},
+};
+
+/// Added to a scan without bounds, so that a usable index wins on a table that is small now and may not stay so.
+const FULL_SCAN_PENALTY: f64 = 2.5 * ROUND_TRIP;
+/// The share of a scan's rejected rows that is expected before its first match, beside their even spread. Matches cluster.
+const CLUSTERING: f64 = 0.002;
+/// The bytes of a secondary index's entry.
+const ENTRY_BYTES: f64 = 40.0;
+/// A leakproof condition of fewer calls goes before the conditions of lower security levels, as in PostgreSQL.
+const CHEAP_CALLS: u64 = 10;
+
+/// A table with rows of its own, as one relation of a statement reads it.
+pub(super) struct StoredTable {
+    table: Table,
+    pub columns: Vec<(ColumnId, ScanColumn)>,
+    pub estimate: TableEstimate,
+    pub indexes: Vec<Index>,
+    pub inverted: Vec<InvertedIndex>,
+}
+
+/// One choice among the access paths of a table.
+pub(super) struct ScanPlanner<'a> {
+    pub table: &'a StoredTable,
+    catalog: &'a dyn AccessCatalog,
+    request: Request<'a>,
+    /// All conditions, in the order in which they are tested.
+    conditions: Vec<&'a Condition>,
+    /// Those that an index may enforce.
+    pub clauses: Vec<IndexClause<'a>>,
+    /// The rows that meet all conditions.
+    rows: f64,
+    /// Not where an estimate from the sample would tell of rows that a policy hides.
+    may_sample: bool,
+}
+
+struct Candidate<'a> {
+    access: Access,
+    filter: Vec<&'a Condition>,
+    estimate: Estimate,
+    order: IndexOrder,
+}
+
+impl StoredTable {
+    pub fn new(
+        catalog: &dyn AccessCatalog,
+        table: Table,
+        columns: Vec<(ColumnId, ScanColumn)>,
+        statistics: Option<Arc<TableStatistics>>,
+    ) -> Self {
+        let (indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
+        let estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
+        StoredTable { table, columns, estimate, indexes, inverted }
+    }
+
+    /// At most one row meets these predicates.
+    pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
+        self.indexes.iter().any(|index| index.predicate.is_none() && index.is_unique_for(predicates))
+    }
+
+    /// A `ctid` gives the key of its row, as a rule.
+    pub fn has_exact_ctid(&self) -> bool {
+        locator::integer_key(&self.table).is_some()
+    }
+
+    /// `security` has the conditions of each security level of `relation`.
+    pub fn plan(
+        &self,
+        catalog: &mut dyn AccessCatalog,
+        relation: &TableRelation,
+        security: &[Vec<Rc<Condition>>],
+        request: Request,
+    ) -> Path {
+        let mut planner = ScanPlanner::new(self, catalog, security, request);
+        let mut indexes = &self.indexes[..];
+        if let Some(sample) = &relation.sample {
+            let percentage =
+                if let Some(Value::Float4(known)) = sample.percentage.expr().as_const() { *known } else { 10.0 };
+            planner.rows = cost::clamp_rows(planner.rows * f64::from(percentage) / 100.0);
+            planner.clauses.clear();
+            indexes = &indexes[..1];
+        }
+        let Candidate { access, filter, mut estimate, order } = planner.cheapest(indexes);
+        estimate.width = catalog.estimator().width(planner.columns(&[]).map(|(id, _)| id));
+        let scan = Scan {
+            table: Arc::clone(&self.table),
+            alias: relation.alias.clone(),
+            columns: planner.columns(&filter).collect(),
+            depends_on_values: planner.depends_on_values(&access),
+            access,
+            filter: filter.iter().map(|condition| condition.scalar.clone()).collect(),
+            sample: relation.sample.clone(),
+        };
+        let mut node = Node::new(NodeKind::Scan(scan), estimate);
+        if let Some(kept) = order.kept_characters {
+            node = sort_long_texts(catalog, node, &request.goal.order[..order.keys], kept);
+        }
+        Path { node, presorted: order.keys }
+    }
+}
+
+/// Completes an order whose last key is sorted by its first `kept` characters only.
+fn sort_long_texts(catalog: &mut dyn AccessCatalog, input: Node, order: &[(Expr, SortOrder)], kept: usize) -> Node {
+    let Some(((text, text_order), first)) = order.split_last() else { return input };
+    let texts = [first_characters(text.clone(), kept), text.clone()].map(|expr| (expr, text_order.clone()));
+    let computed = first.iter().cloned().chain(texts).map(|(expr, order)| {
+        let column = catalog.new_column(expr.ty);
+        ((column, Scalar::new(expr)), SortKey { column, order })
+    });
+    let ((columns, keys), estimate) = (computed.unzip(), input.estimate);
+    let input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
+    Node::new(NodeKind::Sort(Sort { input, keys, presorted: order.len() }), cost::incremental_sort(estimate))
+}
+
+impl<'a> ScanPlanner<'a> {
+    fn new(
+        table: &'a StoredTable,
+        catalog: &'a dyn AccessCatalog,
+        security: &'a [Vec<Rc<Condition>>],
+        request: Request<'a>,
+    ) -> Self {
+        let reads_row = |expr: &Expr| table.estimate.is_read_by(expr, catalog.estimator());
+        let (mut ranked, mut clauses) = (Vec::new(), Vec::new());
+        for (level, conditions) in security.iter().map(Vec::as_slice).chain([request.conditions]).enumerate() {
+            for condition in conditions {
+                let is_safe = level == 0 || condition.is_leakproof(&reads_row);
+                if is_safe && !condition.is_volatile {
+                    clauses.push(IndexClause::new(condition.expr(), &reads_row));
+                }
+                ranked.push((if is_safe && condition.calls() < CHEAP_CALLS { 0 } else { level }, &**condition));
+            }
+        }
+        ranked.sort_by_key(|(level, condition)| (*level, condition.calls()));
+        let conditions = Vec::from_iter(ranked.into_iter().map(|(_, condition)| condition));
+        let mut this = ScanPlanner { table, catalog, request, conditions, clauses, rows: 1.0, may_sample: false };
+        if !table.is_unique_for(&this.predicates()) {
+            this.may_sample = security.is_empty();
+            this.rows = this.rows_for(&Vec::from_iter(this.conditions.iter().map(|condition| condition.expr())));
+        }
+        this
+    }
+
+    fn predicates(&self) -> Vec<&Predicate<'a>> {
+        self.clauses.iter().filter_map(|clause| clause.predicate.as_ref()).collect()
+    }
+
+    pub fn reads_row(&self, expr: &Expr) -> bool {
+        self.table.estimate.is_read_by(expr, self.catalog.estimator())
+    }
+
+    /// The rows that meet these conditions.
+    pub fn rows_for(&self, conditions: &[&Expr]) -> f64 {
+        let (known, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
+        cost::clamp_rows(known.rows * known.selectivity(conditions, self.catalog.estimator(), runtime))
+    }
+
+    /// An index with this predicate has all rows that meet the scan's conditions and `clauses`.
+    pub fn has_all_rows(&self, predicate: Option<&Expr>, clauses: &[IndexClause]) -> bool {
+        predicate.is_none_or(|predicate| {
+            let own =
+                self.conditions.iter().filter(|condition| !condition.is_volatile).map(|condition| condition.expr());
+            let facts = Vec::from_iter(own.chain(clauses.iter().map(|clause| clause.expr)));
+            implies(&facts, predicate, &|expr| self.reads_row(expr))
+        })
+    }
+
+    /// The number of entries within the bounds, and the time of reading them without round trips.
+    pub fn entries(&self, index: &Index, found: &IndexMatch) -> (f64, f64) {
+        let bytes = if index.codec.is_some() { ENTRY_BYTES } else { self.table.estimate.row_bytes };
+        if found.is_whole_key {
+            return (found.spans, found.spans * (GET + bytes * BYTE));
+        }
+        let partial = index.predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate));
+        let entries = self.rows_for(&Vec::from_iter(found.used.iter().copied().chain(partial)));
+        (entries, found.spans * SEEK + entries * (SCAN_ROW + bytes * BYTE))
+    }
+
+    /// The time of reading one row by its key.
+    pub fn fetch_cost(&self) -> f64 {
+        GET + self.table.estimate.row_bytes * BYTE
+    }
+
+    /// What a scan with this filter must decode.
+    fn columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
+        let is_read =
+            move |id: &ColumnId| self.request.needed.contains(id) || filter.iter().any(|own| own.columns.contains(id));
+        self.table.columns.iter().copied().filter(move |(id, _)| is_read(id))
+    }
+
+    /// See [`Scan::depends_on_values`].
+    fn depends_on_values(&self, access: &Access) -> bool {
+        let has_index = |clause: &IndexClause| {
+            let Some(own) = clause.predicate.as_ref().filter(|own| own.is_list() && has_parameter(clause.expr)) else {
+                return false;
+            };
+            let reads_subject =
+                |predicate: &Expr| self.catalog.estimator().reads(predicate, |id| as_column(own.subject) == Some(id));
+            self.table
+                .indexes
+                .iter()
+                .any(|index| index.keys[0].is_tested_by(own) || index.predicate.iter().any(reads_subject))
+        };
+        self.table.estimate.rows > LEAST_ROWS as f64
+            && matches!(access, Access::Index(scan) if scan.bounds.equal.is_empty())
+            && self.clauses.iter().any(has_index)
+    }
+
+    /// `indexes` begins with the primary key.
+    fn cheapest(&self, indexes: &[Index]) -> Candidate<'a> {
+        let is_single_row = |own: &Candidate| matches!(&own.access, Access::Index(scan) if scan.bounds.is_single_row());
+        let primary = self.index_scan(&indexes[0], IndexMatch::new(&indexes[0], &self.clauses));
+        if is_single_row(&primary) {
+            return primary;
+        }
+        // A unique key wins whatever the statistics say of other conditions.
+        let rank = |own: &Candidate| {
+            (!is_single_row(own), self.request.goal.cost(own.estimate, own.order.keys, self.catalog.estimator()))
+        };
+        let others = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).chain(self.key_set_scan());
+        others.fold(primary, |best, other| if rank(&other) < rank(&best) { other } else { best })
+    }
+
+    fn secondary_scan(&self, index: &Index) -> Option<Candidate<'a>> {
+        let found = self.has_all_rows(index.predicate.as_ref(), &[]).then(|| IndexMatch::new(index, &self.clauses))?;
+        let is_narrow = index.predicate.is_some() || !(found.used.is_empty() || found.may_be_unbounded());
+        let candidate = self.index_scan(index, found);
+        let is_compact = self.table.estimate.rows > LEAST_ROWS as f64
+            && matches!(candidate.access, Access::Index(IndexScan { is_index_only: true, .. }));
+        (is_narrow || is_compact || candidate.order.keys > 0).then_some(candidate)
+    }
+
+    fn index_scan(&self, index: &Index, found: IndexMatch) -> Candidate<'a> {
+        let is_enforced = |condition: &Condition| {
+            let follows = |predicate: &Expr| implies(&[predicate], condition.expr(), &|expr| self.reads_row(expr));
+            contains(&found.enforced, condition.expr())
+                || (!condition.is_volatile && index.predicate.iter().any(follows))
+        };
+        let filter = Vec::from_iter(self.conditions.iter().copied().filter(|condition| !is_enforced(condition)));
+        let is_index_only = index.codec.is_some() && self.columns(&filter).all(|(_, column)| index.covers(column));
+        let (order, predicates) = (&self.request.goal.order, self.predicates());
+        let [forward, backward] = [false, true].map(|is_backward| index.presorted(order, &predicates, is_backward));
+        let is_backward = backward.keys > forward.keys;
+
+        let (entries, mut run) = self.entries(index, &found);
+        let mut startup = ROUND_TRIP;
+        if index.codec.is_some() && !is_index_only {
+            (startup, run) = (2.0 * ROUND_TRIP, run + entries.max(self.rows) * self.fetch_cost());
+        }
+        run += entries * filter.iter().map(|condition| condition.cost).sum::<f64>();
+        if found.is_unbounded() && index.predicate.is_none() {
+            *(if filter.is_empty() { &mut run } else { &mut startup }) += FULL_SCAN_PENALTY;
+        }
+        let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
+        let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
+        let scan = IndexScan { bounds: found.into_bounds(index), is_backward, is_index_only };
+        Candidate { access: Access::Index(scan), filter, estimate, order: if is_backward { backward } else { forward } }
+    }
+
+    fn key_set_scan(&self) -> Option<Candidate<'a>> {
+        let (set, tests) = (self.key_set()?, self.conditions.iter().map(|condition| condition.cost).sum::<f64>());
+        let startup = 2.0 * ROUND_TRIP + set.cost;
+        let total = startup + set.rows.max(self.rows) * (self.fetch_cost() + tests);
+        let estimate = Estimate { rows: self.rows, width: 0.0, startup, total };
+        Some(Candidate {
+            access: Access::KeySet(set.set),
+            filter: self.conditions.clone(),
+            estimate,
+            order: IndexOrder::default(),
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! Scans of system tables. They have no statistics, so their sizes are those of a database with some hundred tables.
+
+use pg::{
+    eval::as_column,
+    oid,
+    operators::{Strategy, order_class},
+    tree::{Expr, ExprKind},
+};
+
+use super::{Path, Request, in_test_order};
+use crate::{
+    cost::{self, ColumnEstimate, Estimator},
+    plan::{ColumnId, Estimate, Node, NodeKind, Scalar, SystemKey, SystemRelation, SystemScan},
+    predicate::{Predicate, Test},
+};
+
+/// Copying one row from memory.
+const SYSTEM_ROW: f64 = 0.15;
+
+fn table_rows(relation: &SystemRelation) -> f64 {
+    let SystemRelation::Table { name, .. } = relation else { return 1.0 };
+    match name.as_str() {
+        "pg_attribute" | "pg_depend" | "pg_description" | "pg_proc" => 5000.0,
+        "pg_am" | "pg_authid" | "pg_database" | "pg_extension" | "pg_language" | "pg_namespace" | "pg_tablespace" => {
+            10.0
+        }
+        _ => 1000.0,
+    }
+}
+
+/// The catalogs name their columns by one pattern (manual, chapter 53).
+fn distinct_values(column: &str, rows: f64) -> f64 {
+    match column {
+        "oid" | "indexrelid" | "seqrelid" | "partrelid" | "inhrelid" => rows,
+        "classid" | "refclassid" | "classoid" | "tableoid" => 5.0,
+        _ if column.ends_with("subid") || column.ends_with("kind") || column.ends_with("type") => 3.0,
+        "attrelid" | "attname" => rows / 10.0,
+        _ if column.ends_with("name") => rows / 2.0,
+        _ if column.ends_with("id") || column == "ev_class" => rows / 3.0,
+        _ => 5.0,
+    }
+}
+
+/// Makes the columns known to `estimator`.
+pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
+    let table_rows = table_rows(&scan.relation);
+    for (id, name) in &scan.columns {
+        let distinct = distinct_values(name, table_rows).clamp(1.0, table_rows);
+        estimator.forget_column(*id);
+        estimator
+            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, is_measured: false });
+    }
+}
+
+/// The scan by the most selective equality.
+pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -> Path {
+    let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|own| own.0 == id));
+    let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));
+    let keys = request.conditions.iter().filter(|condition| !condition.is_volatile).filter_map(|condition| {
+        let predicate = Predicate::of(condition.expr(), &|expr| estimator.reads(expr, is_own))?;
+        Some((key(scan, condition.expr(), &predicate)?, rows_for(&[condition.expr()])))
+    });
+    let (key, read) = keys.min_by(|left, right| left.1.total_cmp(&right.1)).unzip();
+    let is_read =
+        |id: &ColumnId| request.needed.contains(id) || request.conditions.iter().any(|own| own.columns.contains(id));
+    let columns = Vec::from_iter(scan.columns.iter().filter(|(id, _)| is_read(id)).cloned());
+    let estimate = Estimate {
+        rows: rows_for(&Vec::from_iter(request.conditions.iter().map(|condition| condition.expr()))),
+        width: estimator.width(columns.iter().map(|(id, _)| *id)),
+        startup: cost::HASH_PROBE,
+        total: cost::HASH_PROBE
+            + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, own| sum + own.cost),
+    };
+    let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), in_test_order(request.conditions));
+    Path {
+        node: Node::new(NodeKind::SystemScan(SystemScan { relation, alias, columns, key, filter }), estimate),
+        presorted: 0,
+    }
+}
+
+fn key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {
+    let (_, column) =
+        scan.columns.iter().find(|(id, name)| as_column(predicate.subject) == Some(*id) && name != "tableoid")?;
+    let value = match (&predicate.test, &condition.kind) {
+        (Test::Compare(Strategy::Equal, value), _) => *value,
+        (_, ExprKind::ScalarArrayOp { args, .. }) => args.last()?,
+        _ => return None,
+    };
+    let is_hashed = matches!(predicate.class, oid::OID | oid::INT8 | oid::TEXT);
+    (is_hashed && predicate.class == order_class(predicate.subject.ty))
+        .then(|| SystemKey { column: column.clone(), value: Scalar::new(value.clone()) })
+}

@@ -1,0 +1,209 @@
+//! The clauses of one SELECT above its FROM and WHERE.
+
+use std::{cmp::Reverse, mem, rc::Rc};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{
+    eval::{self, SortOrder},
+    tree::{self, CastForm, Expr, ExprKind, Frame, Func, FuncForm, Query, SortGroup},
+};
+
+use super::{Binder, scope::GroupKey};
+use crate::{
+    expression::{Assignments, boolean},
+    logical::{Block, BlockOrigin, Grouping, LimitClause, WindowClause, inner_join},
+    plan::{ColumnId, GroupingSets, SortKey},
+};
+
+/// PostgreSQL's limit, which the analyser has checked.
+const MAX_GROUPING_SETS: usize = 4096;
+/// Deeper queries are not offered to the columnar engine on their own, because each level copies all levels below it.
+const MAX_ORIGIN_DEPTH: usize = 8;
+
+impl Binder<'_, '_> {
+    pub(super) fn block(&mut self, query: &Query) -> SqlResult<Block> {
+        check_comparable(&query.group, "GROUP BY")?;
+        check_comparable(&query.distinct, "DISTINCT")?;
+        let tree = match &query.set_op {
+            Some(operation) => self.set_query(query, operation)?,
+            None => self.join_tree(query)?,
+        };
+        let mut block = Block::new(tree, Vec::new());
+        let (offset, count) = (self.optional(&query.offset)?, self.optional(&query.limit)?);
+        block.limit = LimitClause { offset, count, with_ties: query.with_ties };
+        let mut grouping = Grouping::default();
+        let mut targets = self.targets(query, &mut grouping)?;
+        if query.grouped {
+            grouping.having = self.exprs(&query.having)?;
+            grouping.calls = mem::take(&mut self.level.aggregates);
+            grouping.sets = self.grouping_sets(query)?;
+            // Without keys and aggregates nothing depends on the rows, and PostgreSQL reads none.
+            if grouping.keys.is_empty() && grouping.calls.is_empty() {
+                block.tree = inner_join([block.tree], vec![boolean(false)]);
+            }
+            block.grouping = Some(grouping);
+        }
+        block.windows = self.windows(query, &mut targets, &mut block.window_keys)?;
+        // Volatile targets run from left to right, whether they are keys or not.
+        for (at, target) in targets.iter_mut().enumerate() {
+            if let Some(item) = query.sort.iter().chain(&query.distinct).find(|item| item.target == at) {
+                self.key(item, target, &mut block.projection);
+            }
+            let column = self.register(target.clone(), &mut block.projection);
+            block.output.extend((!query.targets[at].junk).then_some(column));
+        }
+        block.distinct = self.keys(&query.distinct, &mut targets, &mut block.projection);
+        block.is_distinct_on = query.distinct_on;
+        block.sort = self.keys(&query.sort, &mut targets, &mut block.projection);
+        block.row_marks = mem::take(&mut self.level.row_marks);
+        block.origin = self.origin(query, &block.output);
+        Ok(block)
+    }
+
+    /// `None` where the columnar engine has certainly no use for the query.
+    fn origin(&self, query: &Query, output: &[ColumnId]) -> Option<Rc<BlockOrigin>> {
+        let may_be_large = |relation: &tree::Relation| {
+            relation.values.is_none() && (relation.oid == 0 || !pg::oids::is_system(relation.oid))
+        };
+        self.state
+            .request
+            .columnar
+            .filter(|_| self.outer_levels.len() <= MAX_ORIGIN_DEPTH && query.relations.iter().any(may_be_large))?;
+        let relations = self.level.relations.iter().map(|scope| {
+            (scope.columns.range(1..).map(|(_, value)| eval::as_column(value)).collect(), scope.origin.clone())
+        });
+        Some(Rc::new(BlockOrigin { query: query.clone(), output: output.to_vec(), relations: relations.collect() }))
+    }
+
+    /// Binds the keys of GROUP BY, and then the other targets over these keys.
+    fn targets(&mut self, query: &Query, grouping: &mut Grouping) -> SqlResult<Vec<Expr>> {
+        let mut bound = vec![None; query.targets.len()];
+        let mut keys = Vec::new();
+        for item in &query.group {
+            let mut target = query.targets[item.target].expr.clone();
+            let operand = key_operand(&mut target, item);
+            let value = self.expr(operand)?;
+            // Grouping sets make a key NULL, while aggregates and equal keys still need its value.
+            let column = match has_grouping_sets(query) {
+                true => self.assign(value, &mut grouping.inputs),
+                false => self.register(value, &mut grouping.inputs),
+            };
+            grouping.keys.push(SortKey { column, order: SortOrder::new(operand.ty, item) });
+            let source = mem::replace(operand, eval::column(column, operand.ty, operand.typmod));
+            keys.push((item.target, GroupKey { source, column }));
+            bound[item.target] = Some(target);
+        }
+        keys.sort_by_key(|(target, _)| *target);
+        self.level.group_keys = keys.into_iter().map(|(_, key)| key).collect();
+        bound
+            .into_iter()
+            .zip(&query.targets)
+            .map(|(key, target)| key.map_or_else(|| self.expr(&target.expr), Ok))
+            .collect()
+    }
+
+    fn grouping_sets(&mut self, query: &Query) -> SqlResult<Option<GroupingSets>> {
+        if query.grouping_sets.is_empty() && self.level.groupings.is_empty() {
+            return Ok(None);
+        }
+        let positions = |targets: &Vec<usize>| -> Vec<usize> {
+            targets.iter().filter_map(|target| query.group.iter().position(|item| item.target == *target)).collect()
+        };
+        let sets = match has_grouping_sets(query) {
+            true => tree::expand_grouping_sets(&query.grouping_sets, query.group_distinct, MAX_GROUPING_SETS),
+            false => Some(vec![query.group.iter().map(|item| item.target).collect()]),
+        };
+        let mut sets: Vec<_> = sets.ok_or_else(SqlError::too_complex)?.iter().map(positions).collect();
+        // Totals follow their details.
+        sets.sort_by_key(|set| Reverse(set.len()));
+        let groupings = self.level.groupings.iter().map(|(column, targets)| (*column, positions(targets))).collect();
+        Ok(Some(GroupingSets { sets, groupings }))
+    }
+
+    fn windows(&mut self, query: &Query, targets: &mut [Expr], keys: &mut Assignments) -> SqlResult<Vec<WindowClause>> {
+        let mut windows = Vec::new();
+        for at in window_order(query) {
+            let is_its = |call: &Expr| matches!(&call.kind, ExprKind::Window(call) if call.winref == at + 1);
+            let calls: Assignments = self.level.window_calls.extract_if(.., |(_, call)| is_its(call)).collect();
+            if calls.is_empty() {
+                continue;
+            }
+            let source = &query.windows[at];
+            if source.partition.iter().any(|item| item.sort == 0) {
+                let detail = "Window partitioning columns must be of sortable datatypes.";
+                return Err(not_implementable("window PARTITION BY", detail));
+            }
+            let (start, end) = (self.optional(&source.frame.start)?, self.optional(&source.frame.end)?);
+            let (partition, order) =
+                (self.keys(&source.partition, targets, keys), self.keys(&source.order, targets, keys));
+            windows.push(WindowClause { partition, order, frame: Frame { start, end, ..source.frame }, calls });
+        }
+        Ok(windows)
+    }
+
+    fn keys(&mut self, items: &[SortGroup], targets: &mut [Expr], assignments: &mut Assignments) -> Vec<SortKey> {
+        items.iter().map(|item| self.key(item, &mut targets[item.target], assignments)).collect()
+    }
+
+    /// Gives a key a register, which its target reads from then on. So a volatile key is computed once.
+    fn key(&mut self, item: &SortGroup, target: &mut Expr, assignments: &mut Assignments) -> SortKey {
+        let operand = key_operand(target, item);
+        let column = self.register(operand.clone(), assignments);
+        *operand = eval::column(column, operand.ty, operand.typmod);
+        SortKey { column, order: SortOrder::new(operand.ty, item) }
+    }
+}
+
+fn has_grouping_sets(query: &Query) -> bool {
+    !query.grouping_sets.is_empty()
+}
+
+/// The part of a target that a key's operators apply to. rupg writes the casts of a set operation into the targets of its inputs.
+fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
+    fn has_operand(expr: &mut Expr, type_oid: u32) -> bool {
+        let operand_type = cast_operand(expr).ty;
+        expr.ty == type_oid || (operand_type != expr.ty && has_operand(cast_operand(expr), type_oid))
+    }
+    match tree::first_argument_type(item.equal) {
+        Some(wanted) if target.ty != wanted && has_operand(target, wanted) => key_operand(cast_operand(target), item),
+        _ => target,
+    }
+}
+
+/// The operand of an implicit cast; any other expression itself.
+fn cast_operand(expr: &mut Expr) -> &mut Expr {
+    match expr {
+        Expr { kind: ExprKind::Func(Func { form: FuncForm::ImplicitCast, args, .. }), .. } => &mut args[0],
+        Expr { kind: ExprKind::Relabel(operand, CastForm::Implicit), .. } => operand,
+        other => other,
+    }
+}
+
+/// The windows in PostgreSQL's order (`select_active_windows`). Windows with a common prefix of keys share a sort, and those that
+/// agree with ORDER BY come last.
+fn window_order(query: &Query) -> Vec<usize> {
+    let mentions = || {
+        let of_windows = query.windows.iter().flat_map(|window| window.order.iter().chain(&window.partition));
+        query.sort.iter().chain(&query.group).chain(&query.distinct).chain(of_windows)
+    };
+    let rank =
+        |item: &SortGroup| (mentions().position(|first| first.target == item.target), item.operator, item.nulls_first);
+    let mut order: Vec<usize> = (0..query.windows.len()).collect();
+    order.sort_by_cached_key(|at| {
+        let window = &query.windows[*at];
+        Reverse(window.partition.iter().chain(&window.order).map(rank).collect::<Vec<_>>())
+    });
+    order
+}
+
+/// 0A000, as in PostgreSQL, for keys that can neither all be sorted nor all be hashed.
+pub(super) fn check_comparable(keys: &[SortGroup], clause: &str) -> SqlResult<()> {
+    if keys.iter().all(|key| key.sort != 0) || keys.iter().all(|key| key.hashable) {
+        return Ok(());
+    }
+    Err(not_implementable(clause, "Some of the datatypes only support hashing, while others only support sorting."))
+}
+
+pub(super) fn not_implementable(clause: &str, detail: &str) -> SqlError {
+    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("could not implement {clause}")).with_detail(detail)
+}

@@ -1,0 +1,164 @@
+//! WITH (manual, 7.8.3). A query with one reader and no side effect is a subquery of that reader. Any other is computed once.
+//!
+//! rupg puts a copy of the query at each reader, and only the copies have SEARCH and CYCLE applied. The first copy is planned.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
+
+use super::{Binder, relation::Source};
+use crate::{
+    cost, finalize,
+    join::{DerivedRelation, DerivedSource, JoinTree},
+    logical::{Block, planned_relation},
+    plan::{Branch, ColumnId, CtePlan, CteScan, Estimate, Node, NodeKind, TransitionScan, WorkTableScan},
+};
+
+/// The expected rows of a work table or a transition table. Most hold few, so lookups should win over full scans.
+const UNKNOWN_ROWS: f64 = 10.0;
+
+/// A WITH query in scope.
+pub(super) struct CteScope {
+    name: String,
+    /// It becomes a subquery of each reader, unless it turns out volatile.
+    may_inline: bool,
+    /// Its only reader stands in the FROM of the query that defines it.
+    has_direct_reader: bool,
+    /// How many of the entries of [`Binder::ctes`] it sees itself.
+    visible: usize,
+    /// Its position in [`crate::plan::Plan::ctes`], once it is planned.
+    plan: Option<usize>,
+}
+
+impl Binder<'_, '_> {
+    /// Runs `work` with the WITH of `query` in scope. The writing parts are planned first, because they run without a reader too.
+    pub(super) fn with_ctes<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+        let first = self.ctes.len();
+        for (at, cte) in query.ctes.iter().enumerate() {
+            let later = &query.ctes[if query.recursive { 0 } else { at + 1 }..];
+            let is_shared = readers_in(query, later, &cte.name) > 1;
+            let mut references = query.relations.iter().flat_map(|relation| &relation.cte);
+            let has_direct_reader = !is_shared && references.any(|reference| reference.name == cte.name);
+            let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
+            let visible = first + if query.recursive { query.ctes.len() } else { at };
+            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, has_direct_reader, visible, plan: None });
+        }
+        for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
+            let rows = self.in_definition(first + at, |binder| binder.statement(&cte.query, None))?;
+            self.add_cte(first + at, rows, true);
+        }
+        let result = work(self);
+        self.ctes.truncate(first);
+        result
+    }
+
+    /// Runs `work` with the WITH queries that the definition of one of them sees.
+    fn in_definition<T>(&mut self, at: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+        let hidden = self.ctes.split_off(self.ctes[at].visible);
+        let result = work(self);
+        self.ctes.extend(hidden);
+        result
+    }
+
+    fn add_cte(&mut self, at: usize, mut rows: Branch, writes: bool) -> usize {
+        finalize::resolve_columns(self.state, &mut rows.node, &rows.columns);
+        let (name, outer_columns) = (self.ctes[at].name.clone(), rows.node.outer_columns.clone());
+        self.state.ctes.push(CtePlan { name, root: rows.node, output: rows.columns, outer_columns, writes });
+        *self.ctes[at].plan.insert(self.state.ctes.len() - 1)
+    }
+
+    pub(super) fn cte_reference(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<Source> {
+        if reference.transition || reference.work.is_some() {
+            return self.stored_rows(relation, reference);
+        }
+        let copy =
+            || relation.subquery.as_deref().ok_or_else(|| SqlError::unsupported("a writing WITH query in this place"));
+        let Some(at) = self.ctes.iter().rposition(|cte| cte.name == reference.name) else {
+            return self.query(copy()?).map(Source::Block);
+        };
+        let cte = match self.ctes[at].plan {
+            Some(cte) => cte,
+            None => {
+                let block = self.in_definition(at, |binder| binder.query(copy()?))?;
+                let mut usage = self.usage();
+                let (is_volatile, outer_columns) = (usage.block(&block).is_volatile, usage.outer_columns());
+                if self.ctes[at].may_inline && !is_volatile {
+                    return Ok(Source::Block(block));
+                }
+                // Stored rows would serve the next outer row too, if that has equal values.
+                if is_volatile && !outer_columns.is_empty() && self.ctes[at].has_direct_reader {
+                    return self.volatile_relation(block, outer_columns);
+                }
+                let rows = self.plan_whole(block, None)?;
+                self.add_cte(at, rows, false)
+            }
+        };
+        let columns = self.new_columns(relation);
+        let plan = &self.state.ctes[cte];
+        for (column, source) in columns.iter().zip(&plan.output) {
+            self.state.estimator.add_alias(*column, &self.state.column_expr(*source));
+        }
+        let estimate = cost::per_row(plan.root.estimate, cost::ROW, plan.root.estimate.rows);
+        let scan = NodeKind::CteScan(CteScan { alias: relation.name.clone(), cte, columns: columns.clone() });
+        Ok(Source::Leaf(
+            planned_relation(Node::new(scan, estimate), columns.clone(), plan.outer_columns.clone()),
+            columns,
+        ))
+    }
+
+    /// A query that runs whole, once for each run of its reader.
+    fn volatile_relation(&mut self, block: Block, outer_columns: Vec<ColumnId>) -> SqlResult<Source> {
+        let Branch { node, columns } = self.plan_whole(block, None)?;
+        let (source, unique_keys) = (DerivedSource::Node(node), Vec::new());
+        let relation =
+            DerivedRelation { source, columns: columns.clone(), outer_columns, is_volatile: true, unique_keys };
+        Ok(Source::Leaf(JoinTree::Derived(relation), columns))
+    }
+
+    /// A work table or a transition table.
+    fn stored_rows(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<Source> {
+        let columns = self.new_columns(relation);
+        let work_table =
+            self.work_tables.iter().rfind(|(number, _)| Some(*number) == reference.work).map(|found| found.1);
+        let scan = match work_table {
+            Some(work_table) => NodeKind::WorkTableScan(WorkTableScan {
+                alias: relation.name.clone(),
+                work_table,
+                columns: columns.clone(),
+            }),
+            None if reference.transition => {
+                NodeKind::TransitionScan(TransitionScan { name: reference.name.clone(), columns: columns.clone() })
+            }
+            None => return Err(SqlError::internal("a recursive reference outside of its query")),
+        };
+        let width = self.state.estimator.width(columns.iter().copied());
+        let estimate = Estimate { rows: UNKNOWN_ROWS, width, startup: 0.0, total: UNKNOWN_ROWS * cost::ROW };
+        Ok(Source::Leaf(
+            planned_relation(Node::new(scan, estimate), columns.clone(), Vec::from_iter(work_table)),
+            columns,
+        ))
+    }
+}
+
+/// How many relations of a query, and of these of its WITH queries, read the WITH query `name`.
+fn readers_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
+    let in_from = query.relations.iter().map(|relation| match (&relation.cte, &relation.subquery) {
+        (Some(reference), _) => usize::from(reference.name == name),
+        (None, inner) => inner.as_ref().map_or(0, |inner| readers(inner, name)),
+    });
+    let parts = ctes.iter().map(|cte| &*cte.query).chain(tree::write_clauses(query)).map(|part| readers(part, name));
+    in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| readers_in_expr(expr, name))).sum()
+}
+
+/// The same for a nested query, whose own WITH may hide the name.
+fn readers(query: &Query, name: &str) -> usize {
+    match query.ctes.iter().position(|cte| cte.name == name) {
+        None => readers_in(query, &query.ctes, name),
+        Some(_) if query.recursive => 0,
+        Some(at) => query.ctes[..=at].iter().map(|cte| readers(&cte.query, name)).sum(),
+    }
+}
+
+fn readers_in_expr(expr: &Expr, name: &str) -> usize {
+    let own = if let ExprKind::SubLink(link) = &expr.kind { readers(&link.query, name) } else { 0 };
+    own + expr.children().into_iter().map(|operand| readers_in_expr(operand, name)).sum::<usize>()
+}

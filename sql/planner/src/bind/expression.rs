@@ -1,0 +1,146 @@
+//! Expressions. Columns, keys of GROUP BY, and calls of aggregate and window functions become registers.
+
+use std::mem;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    eval,
+    tree::{Aggref, Expr, ExprKind, Var},
+};
+
+use super::Binder;
+use crate::{
+    expression::{Assignments, try_walk},
+    plan::ColumnId,
+};
+
+impl Binder<'_, '_> {
+    pub(super) fn expr(&mut self, source: &Expr) -> SqlResult<Expr> {
+        self.test(source, &[])
+    }
+
+    pub(super) fn exprs<'e>(&mut self, sources: impl IntoIterator<Item = &'e Expr>) -> SqlResult<Vec<Expr>> {
+        sources.into_iter().map(|source| self.expr(source)).collect()
+    }
+
+    pub(super) fn optional(&mut self, source: &Option<Expr>) -> SqlResult<Option<Expr>> {
+        source.as_ref().map(|source| self.expr(source)).transpose()
+    }
+
+    /// An expression that may read the `output` of the subquery whose test it is.
+    pub(super) fn test(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
+        let mut expr = source.clone();
+        try_walk::<SqlError>(&mut expr, |part| {
+            // Without their locations, equal expressions compare as equal.
+            part.location = None;
+            Ok(self.replacement(part, output)?.map(|value| *part = value).is_some())
+        })?;
+        Ok(expr)
+    }
+
+    /// `None` for a node that stays, so that its operands come next.
+    fn replacement(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Option<Expr>> {
+        let column = match &source.kind {
+            ExprKind::Const(_) => return Ok(None),
+            ExprKind::Var(var) => return self.variable(*var, source).map(Some),
+            _ if let Some(column) = self.group_key(source) => column,
+            ExprKind::SubLink(link) => return self.sublink(link, source).map(Some),
+            ExprKind::SubColumn(at) => {
+                *output.get(*at).ok_or_else(|| SqlError::internal("a test reads no column of its subquery"))?
+            }
+            ExprKind::Agg(call) => self.aggregate(call, source)?,
+            ExprKind::Grouping(call) => {
+                let column = self.state.new_column(source.ty);
+                self.outer_aggregates.extend((call.levels_up > 0).then_some(column));
+                self.level_at(call.levels_up)?.groupings.push((column, call.refs.clone()));
+                column
+            }
+            ExprKind::Window(call) => {
+                let mut call = call.clone();
+                self.operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
+                let mut calls = mem::take(&mut self.level.window_calls);
+                let column = self.call_register(Expr::new(ExprKind::Window(call), source.ty), &mut calls);
+                self.level.window_calls = calls;
+                column
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(eval::column(column, source.ty, source.typmod)))
+    }
+
+    fn operands<'e>(&mut self, mut operands: impl Iterator<Item = &'e mut Expr>) -> SqlResult<()> {
+        operands.try_for_each(|operand| self.expr(operand).map(|bound| *operand = bound))
+    }
+
+    fn group_key(&self, source: &Expr) -> Option<ColumnId> {
+        let is_alike =
+            |key: &Expr| key.ty == source.ty && mem::discriminant(&key.kind) == mem::discriminant(&source.kind);
+        self.level.group_keys.iter().find(|key| is_alike(&key.source) && key.source.same(source)).map(|key| key.column)
+    }
+
+    fn variable(&mut self, var: Var, source: &Expr) -> SqlResult<Expr> {
+        let level = self.level_at(var.levels_up)?;
+        let at_home = ExprKind::Var(Var { levels_up: 0, ..var });
+        if let Some(key) = level.group_keys.iter().find(|key| key.source.kind == at_home) {
+            return Ok(eval::column(key.column, source.ty, source.typmod));
+        }
+        let relation = level.relations.get(var.relation);
+        let value =
+            relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
+        // The column's type is the analyser's, which is more exact for the types of extensions.
+        let column = eval::as_column(&value).filter(|_| var.attnum > 0);
+        Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))
+    }
+
+    /// Adds a call to the query whose rows it aggregates.
+    fn aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
+        let levels_up = if call.levels_up == 0 { 0 } else { nearest_level(source).unwrap_or(call.levels_up) };
+        let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
+        self.operands(call.direct.iter_mut())?;
+        let keys = mem::take(&mut self.level_at(levels_up)?.group_keys);
+        self.operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
+        let mut calls = mem::take(&mut self.level_at(levels_up)?.aggregates);
+        let column = self.call_register(Expr::new(ExprKind::Agg(call), source.ty), &mut calls);
+        self.outer_aggregates.extend((levels_up > 0).then_some(column));
+        let level = self.level_at(levels_up)?;
+        (level.group_keys, level.aggregates) = (keys, calls);
+        Ok(column)
+    }
+
+    /// Equal calls share a register, unless they are volatile.
+    fn call_register(&mut self, call: Expr, calls: &mut Assignments) -> ColumnId {
+        match calls.iter().find(|(_, known)| *known == call && !self.state.estimator.is_volatile(known)) {
+            Some((column, _)) => *column,
+            None => self.assign(call, calls),
+        }
+    }
+
+    /// A new register for a value.
+    pub(super) fn assign(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
+        let column = self.state.new_column(value.ty);
+        assignments.push((column, value));
+        column
+    }
+
+    /// A register of this query that holds a value. Those of outer queries are copied, because nodes store and overwrite their own.
+    pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
+        let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
+        let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;
+        match eval::as_column(&value).filter(is_own).filter(is_typed) {
+            Some(column) => column,
+            None => self.assign(value, assignments),
+        }
+    }
+}
+
+/// The innermost query whose columns an aggregate call reads. In a copy of a WITH query, rupg adjusts only the levels of columns.
+fn nearest_level(call: &Expr) -> Option<usize> {
+    let mut levels = Vec::new();
+    call.find(0, &mut |part, depth| {
+        if let ExprKind::Var(var) = part.kind {
+            levels.extend(var.levels_up.checked_sub(depth));
+        }
+        None::<()>
+    });
+    levels.into_iter().min()
+}

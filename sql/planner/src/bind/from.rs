@@ -1,0 +1,81 @@
+//! FROM and WHERE.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::tree::{Expr, FromItem, Gate, Join, JoinKind, Query};
+
+use super::Binder;
+use crate::{
+    expression::{Columns, conjunction, conjuncts},
+    join::JoinTree,
+    logical::{inner_join, outer_join, tree_columns},
+    plan::{ColumnId, JoinType},
+};
+
+/// Where an item stands among the outer joins of its query.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    /// Some outer join can make its columns NULL.
+    pub is_nullable: bool,
+    /// The conditions of a LATERAL item can become join conditions if they read none of the query's registers below this one.
+    pub reach: ColumnId,
+}
+
+impl Binder<'_, '_> {
+    pub(super) fn join_tree(&mut self, query: &Query) -> SqlResult<JoinTree> {
+        let position = Position { is_nullable: false, reach: self.level.start };
+        let mut items =
+            query.from.iter().map(|item| self.item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
+        let mut conditions = query.filter.iter().flat_map(conjuncts);
+        // A write through views with `security_barrier` has their conditions first.
+        if let Some(JoinTree::Table(table)) = items.first_mut() {
+            for count in &query.barrier {
+                table.security.push(conjunction(self.exprs(conditions.by_ref().take(*count))?));
+            }
+        }
+        self.restrict(inner_join(items, Vec::new()), conditions)
+    }
+
+    fn item(&mut self, query: &Query, item: &FromItem, position: Position) -> SqlResult<JoinTree> {
+        let join = match item {
+            FromItem::Relation(at) => return self.relation(query, *at, position),
+            FromItem::Join(join) if join.kind == JoinKind::Inner => join,
+            FromItem::Join(join) => return self.outer_join(query, join, position.is_nullable),
+        };
+        let mut left = self.item(query, &join.left, position)?;
+        if Gate::of(&join.right, &query.relations).is_some() {
+            let JoinTree::Table(table) = &mut left else { return Err(SqlError::internal("policies of no table")) };
+            table.security.extend(self.optional(&join.on)?);
+            return Ok(left);
+        }
+        let right = self.item(query, &join.right, position)?;
+        self.restrict(inner_join([left, right], Vec::new()), join.on.iter().flat_map(conjuncts))
+    }
+
+    fn outer_join(&mut self, query: &Query, join: &Join, is_nullable: bool) -> SqlResult<JoinTree> {
+        let start = self.next_column();
+        let position = Position { is_nullable: is_nullable || join.kind != JoinKind::Left, reach: start };
+        let left = self.item(query, &join.left, position)?;
+        let reach = if matches!(join.right, FromItem::Relation(_)) { start } else { self.next_column() };
+        let position = Position { is_nullable: is_nullable || join.kind != JoinKind::Right, reach };
+        let mut right = self.item(query, &join.right, position)?;
+        let mut conditions = self.take_lateral_conditions(&mut right, &tree_columns(&left));
+        conditions.extend(self.optional(&join.on)?);
+        match join.kind {
+            JoinKind::Left => Ok(outer_join(JoinType::Left, left, right, conditions)),
+            JoinKind::Right => Ok(outer_join(JoinType::Left, right, left, conditions)),
+            JoinKind::Full => Ok(outer_join(JoinType::Full, left, right, conditions)),
+            other => Err(SqlError::internal(format!("the analyser has made a join of the kind {other:?}"))),
+        }
+    }
+
+    /// Takes the conditions that read the left side of a join out of its right side.
+    pub(super) fn take_lateral_conditions(&self, right: &mut JoinTree, left: &Columns) -> Vec<Expr> {
+        match right {
+            JoinTree::Project { input, .. } => self.take_lateral_conditions(input, left),
+            JoinTree::Inner { conditions, .. } => {
+                conditions.extract_if(.., |condition| self.usage().exprs([&*condition]).reads_any(left)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! From the analyser's tree to query blocks: each column of each relation gets a register, so query levels disappear.
+//!
+//! Simple views and subqueries are pulled up on the way, and EXISTS and IN become semi joins. Nothing is folded yet, because an
+//! expression that nobody reads must not fail.
+
+mod block;
+mod cte;
+mod expression;
+mod from;
+mod pull_up;
+mod relation;
+mod scope;
+mod set_operation;
+mod sublink;
+mod write;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::tree::Query;
+
+use self::{cte::CteScope, scope::Level};
+use crate::{
+    logical::{Block, Usage},
+    modify,
+    plan::{Branch, ColumnId},
+    rewrite,
+    state::PlannerState,
+    upper,
+};
+
+struct Binder<'s, 'a> {
+    state: &'s mut PlannerState<'a>,
+    /// The query that is being bound.
+    level: Level,
+    /// The queries around it, the outermost first.
+    outer_levels: Vec<Level>,
+    /// The visible WITH queries, the innermost last.
+    ctes: Vec<CteScope>,
+    /// The analyser's numbers of the work tables in scope, with their registers.
+    work_tables: Vec<(usize, ColumnId)>,
+    /// The registers of the aggregate calls that stand in a subquery of their query.
+    outer_aggregates: Vec<ColumnId>,
+}
+
+/// The plan of a statement before the last pass.
+pub(crate) fn plan_statement(state: &mut PlannerState, query: &Query) -> SqlResult<Branch> {
+    let rows = state.request.wanted_rows;
+    let (outer_levels, ctes, work_tables, outer_aggregates) = Default::default();
+    let level = Level::new(ColumnId(0), 0);
+    Binder { state, level, outer_levels, ctes, work_tables, outer_aggregates }.statement(query, rows)
+}
+
+impl Binder<'_, '_> {
+    fn statement(&mut self, query: &Query, rows: Option<f64>) -> SqlResult<Branch> {
+        if query.write.is_some() {
+            return self.with_ctes(query, |binder| modify::plan(binder, query));
+        }
+        let block = self.query(query)?;
+        self.plan_whole(block, rows)
+    }
+
+    /// Plans a block with all its columns, for a reader of so many rows.
+    fn plan_whole(&mut self, mut block: Block, rows: Option<f64>) -> SqlResult<Branch> {
+        rewrite::simplify_block(self.state, &mut block)?;
+        Ok(Branch { node: upper::plan_query(self.state, &block, rows)?, columns: block.output })
+    }
+
+    fn query(&mut self, query: &Query) -> SqlResult<Block> {
+        self.with_ctes(query, |binder| binder.in_level(query, |binder| binder.block(query)))
+    }
+
+    /// Runs `work` with a new level for the relations of `query`.
+    fn in_level<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+        self.state.check_interrupts()?;
+        let level = Level::new(self.next_column(), query.relations.len());
+        self.outer_levels.push(std::mem::replace(&mut self.level, level));
+        let result = work(self);
+        self.level = self.outer_levels.pop().ok_or_else(no_such_level)?;
+        result
+    }
+
+    fn level_at(&mut self, levels_up: usize) -> SqlResult<&mut Level> {
+        [&mut self.level].into_iter().chain(self.outer_levels.iter_mut().rev()).nth(levels_up).ok_or_else(no_such_level)
+    }
+
+    /// The register that will be made next.
+    fn next_column(&self) -> ColumnId {
+        ColumnId(self.state.columns.len() as u32)
+    }
+
+    fn usage(&self) -> Usage<'_> {
+        Usage::new(&self.state.estimator)
+    }
+}
+
+fn no_such_level() -> SqlError {
+    SqlError::internal("an expression reads a query level that does not exist")
+}

@@ -1,0 +1,55 @@
+//! Merges a simple subquery into the query that reads it (PostgreSQL's `pull_up_simple_subquery`).
+//!
+//! Its relations join the outer ones, and its targets are computed where the outer query reads them.
+
+use pg::tree::Expr;
+
+use super::{Binder, from::Position};
+use crate::{
+    expression::{Assignments, may_copy, propagates_null, returns_set, substitute},
+    join::JoinTree,
+    logical::{Block, Derived, items_of, tree_columns, with_placeholders},
+    plan::ColumnId,
+};
+
+impl Binder<'_, '_> {
+    /// The tree of a subquery and the values of its columns. `is_locked`: a locking clause of the outer query covers it.
+    pub(super) fn subquery(&mut self, block: Block, position: Position, is_locked: bool) -> (JoinTree, Vec<Expr>) {
+        let mut values = self.values_of(&block.output);
+        if !self.is_simple(&block, is_locked) || !self.is_within_reach(&block, position) {
+            return (self.derived(Derived::Block(block)), values);
+        }
+        // Above an outer join, a column must be NULL where the join has found no row.
+        let own = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };
+        let is_movable = |expr: &Expr| !position.is_nullable || propagates_null(expr, &|column| own.contains(&column));
+        let (movable, placeholders): (Assignments, Assignments) =
+            block.projection.into_iter().partition(|(_, expr)| is_movable(expr));
+        values.iter_mut().for_each(|value| substitute(value, &movable));
+        self.level.row_marks.extend(block.row_marks);
+        (with_placeholders(block.tree, placeholders), values)
+    }
+
+    fn is_simple(&self, block: &Block, is_locked: bool) -> bool {
+        block.is_plain()
+            && !block.is_barrier
+            && (is_locked || block.row_marks.is_empty())
+            && block.projection.iter().all(|(_, expr)| !returns_set(expr) && may_copy(expr))
+            && !self.usage().assignments(&block.projection).exprs(items_of(&block.tree).1).is_volatile
+    }
+
+    /// The LATERAL references of a block stay valid once it is pulled up.
+    fn is_within_reach(&self, block: &Block, position: Position) -> bool {
+        let is_lateral = |column: &ColumnId| *column >= self.level.start;
+        let (items, conditions) = items_of(&block.tree);
+        let mut usage = self.usage();
+        usage.trees(items);
+        if position.is_nullable {
+            usage.assignments(&block.projection);
+        }
+        if usage.outer_columns().iter().any(is_lateral) {
+            return false;
+        }
+        let outer = usage.assignments(&block.projection).exprs(conditions).outer_columns();
+        outer.into_iter().filter(is_lateral).all(|column| column >= position.reach)
+    }
+}

@@ -1,0 +1,208 @@
+//! The relations of FROM.
+
+use std::rc::Rc;
+
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::{
+    Value, oid,
+    tree::{self, Expr, ExprKind, FromFunction, Query, Relation},
+};
+
+use super::{
+    Binder,
+    from::Position,
+    scope::{CTID, ROW_KEY, RelationScope, TABLE_OID, XMIN, column_name},
+};
+use crate::{
+    access::{AccessCatalog, TableRelation},
+    expression::boolean,
+    join::{DerivedRelation, DerivedSource, JoinTree},
+    logical::{Block, Derived, FunctionCalls, RowMark, derived_keys, one_row, with_placeholders},
+    plan::{ColumnId, Scalar, ScanColumn, SystemRelation, SystemScan, TableSample},
+};
+
+/// `xmin` of the rows of system tables (PostgreSQL's `FrozenTransactionId`).
+const FROZEN_TRANSACTION: u32 = 2;
+
+/// A relation that is no table.
+#[allow(clippy::large_enum_variant)]
+pub(super) enum Source {
+    /// It may be pulled up.
+    Block(Block),
+    /// A leaf of the join tree, with its registers.
+    Leaf(JoinTree, Vec<ColumnId>),
+}
+
+impl Binder<'_, '_> {
+    /// Binds the relation `at` of a query, and brings its columns into scope.
+    pub(super) fn relation(&mut self, query: &Query, at: usize, position: Position) -> SqlResult<JoinTree> {
+        let relation = &query.relations[at];
+        let mark = tree::marks(query).find(|(marked, ..)| *marked == at);
+        let source = self.source(relation)?;
+        let origin = if let Some(Source::Block(block)) = &source { block.origin.clone() } else { None };
+        let (mut tree, values) = match source {
+            Some(Source::Block(block)) => self.subquery(block, position, mark.is_some()),
+            Some(Source::Leaf(tree, columns)) => (tree, self.values_of(&columns)),
+            None => {
+                let (tree, mut scope) = match self.state.readable_table(relation.oid) {
+                    Some(table) if !pg::oids::is_system(relation.oid) => self.stored_table(relation, table)?,
+                    _ => self.system_table(relation)?,
+                };
+                if let (Some((_, strength, wait)), Some(table)) = (mark, &scope.table) {
+                    self.level.row_marks.push(RowMark { table: table.clone(), strength, wait });
+                }
+                if let (Some(_), JoinTree::System(SystemScan { relation: SystemRelation::Sequence(sequence), .. })) =
+                    (mark, &tree)
+                {
+                    let message = format!("cannot lock rows in sequence \"{}\"", sequence.name);
+                    return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+                }
+                scope.presence = scope.columns.get(&TABLE_OID).filter(|_| position.is_nullable).cloned();
+                self.level.relations[at] = scope;
+                return Ok(tree);
+            }
+        };
+        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(values));
+        scope.origin = origin;
+        if position.is_nullable {
+            let presence = self.state.new_column(oid::BOOL);
+            scope.presence = Some(self.state.column_expr(presence));
+            tree = with_placeholders(tree, vec![(presence, boolean(true))]);
+        }
+        self.level.relations[at] = scope;
+        Ok(tree)
+    }
+
+    /// `None` for a table or a sequence.
+    fn source(&mut self, relation: &Relation) -> SqlResult<Option<Source>> {
+        Ok(Some(if let Some(reference) = &relation.cte {
+            self.cte_reference(relation, reference)?
+        } else if let Some(query) = &relation.subquery {
+            let is_barrier = relation.oid != 0 && self.state.names().view_has_option(relation.oid, "security_barrier");
+            Source::Block(Block { is_barrier, ..self.query(query)? })
+        } else if let Some(rows) = &relation.values {
+            self.values(relation, rows)?
+        } else if let Some(function) = &relation.function {
+            self.functions(relation, function)?
+        } else {
+            return Ok(None);
+        }))
+    }
+
+    fn values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<Source> {
+        let mut rows = rows.iter().map(|row| self.exprs(row)).collect::<SqlResult<Vec<_>>>()?;
+        let columns = self.new_columns(relation);
+        if rows.len() != 1 {
+            return Ok(Source::Leaf(self.derived(Derived::Values(columns.clone(), rows)), columns));
+        }
+        let projection = columns.iter().copied().zip(rows.remove(0)).collect();
+        Ok(Source::Block(Block { projection, ..Block::new(one_row(), columns) }))
+    }
+
+    fn functions(&mut self, relation: &Relation, function: &FromFunction) -> SqlResult<Source> {
+        if let Some(body) = pg::fold::inline_set_function(relation, self.state.request.runtime)? {
+            return self.query(&body).map(Source::Block);
+        }
+        let (mut calls, mut definitions) = (Vec::new(), relation.columns.iter());
+        for (call, width) in &function.calls {
+            calls.push((self.expr(call)?, definitions.by_ref().take(*width).cloned().collect()));
+        }
+        let columns = self.new_columns(relation);
+        let functions = FunctionCalls {
+            alias: relation.name.clone(),
+            calls,
+            columns: columns.clone(),
+            is_nested: self.outer_levels.len() > 1,
+        };
+        Ok(Source::Leaf(self.derived(Derived::Functions(functions)), columns))
+    }
+
+    fn stored_table(&mut self, relation: &Relation, table: Table) -> SqlResult<(JoinTree, RelationScope)> {
+        let sample = relation.tablesample.as_ref().map(|sample| self.sample(sample)).transpose()?;
+        let registers = self.new_columns(relation);
+        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.values_of(&registers)));
+        let mut columns: Vec<_> =
+            registers.into_iter().zip(table.visible().map(|(at, _)| ScanColumn::Column(at))).collect();
+        for (column, number, name, type_oid) in [
+            (ScanColumn::Ctid, Some(CTID), "ctid", oid::TID),
+            (ScanColumn::TableOid, Some(TABLE_OID), "tableoid", oid::OID),
+            (ScanColumn::RowKey, Some(ROW_KEY), "row_key", oid::BYTEA),
+            (ScanColumn::RowValue, None, "row_value", oid::BYTEA),
+        ] {
+            let register = self.state.named_column(type_oid, &relation.name, name);
+            scope.columns.extend(number.map(|number| (number, self.state.column_expr(register))));
+            columns.push((register, column));
+        }
+        let alias = self.state.unique_alias(&relation.name, columns.iter().map(|(register, _)| *register));
+        let table = TableRelation { table, alias, only: relation.only, columns, security: Vec::new(), sample };
+        scope.table = Some(table.clone());
+        Ok((JoinTree::Table(table), scope))
+    }
+
+    fn sample(&mut self, sample: &tree::TableSample) -> SqlResult<TableSample> {
+        let [percentage] = &sample.args[..] else { return Err(SqlError::unsupported("this method of TABLESAMPLE")) };
+        let (percentage, seed) =
+            (Scalar::new(self.expr(percentage)?), self.optional(&sample.repeatable)?.map(Scalar::new));
+        Ok(TableSample { handler: sample.handler, percentage, seed })
+    }
+
+    fn system_table(&mut self, relation: &Relation) -> SqlResult<(JoinTree, RelationScope)> {
+        let system = match pg::oids::is_system(relation.oid) {
+            true => self.state.names().relation(relation.oid).map(|(schema, name)| SystemRelation::Table {
+                oid: relation.oid,
+                schema: schema.to_owned(),
+                name: name.to_owned(),
+            }),
+            false => pg::oids::id_of(relation.oid)
+                .and_then(|id| self.state.request.catalog.sequence(id).cloned())
+                .map(SystemRelation::Sequence),
+        };
+        let system = system.ok_or_else(|| SqlError::unsupported(format_args!("reading \"{}\"", relation.name)))?;
+        if relation.tablesample.is_some() {
+            return Err(SqlError::unsupported("TABLESAMPLE of a system table"));
+        }
+        let mut registers = self.new_columns(relation);
+        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.values_of(&registers)));
+        for number in TABLE_OID + 1..=XMIN {
+            let value = Value::Oid(if number == XMIN { FROZEN_TRANSACTION } else { 0 });
+            let type_oid = if number % 2 == 0 { oid::XID } else { oid::CID };
+            scope.columns.insert(number, Expr::new(ExprKind::Const(value), type_oid));
+        }
+        let table_oid = self.state.named_column(oid::OID, &relation.name, "tableoid");
+        scope.columns.insert(TABLE_OID, self.state.column_expr(table_oid));
+        registers.push(table_oid);
+        let names = relation.columns.iter().map(|column| column.name.clone()).chain(["tableoid".to_owned()]);
+        let (alias, columns) = (relation.name.clone(), registers.into_iter().zip(names).collect());
+        Ok((JoinTree::System(SystemScan { relation: system, alias, columns, key: None, filter: Vec::new() }), scope))
+    }
+
+    /// A new register for each column of a relation.
+    pub(super) fn new_columns(&mut self, relation: &Relation) -> Vec<ColumnId> {
+        let columns = relation.columns.iter().enumerate();
+        columns
+            .map(|(at, column)| self.state.named_column(column.ty, &relation.name, column_name(relation, at)))
+            .collect()
+    }
+
+    pub(super) fn values_of(&self, columns: &[ColumnId]) -> Vec<Expr> {
+        columns.iter().map(|column| self.state.column_expr(*column)).collect()
+    }
+
+    /// The leaf for a relation that is planned on its own.
+    pub(super) fn derived(&mut self, derived: Derived) -> JoinTree {
+        let mut usage = self.usage();
+        usage.derived(&derived);
+        let relation = DerivedRelation {
+            source: DerivedSource::Subquery { id: self.state.derived.len(), pushable: Vec::new() },
+            columns: derived.columns().to_vec(),
+            outer_columns: usage.outer_columns(),
+            is_volatile: usage.is_volatile,
+            unique_keys: derived_keys(&derived),
+        };
+        self.state.derived.push(Rc::new(derived));
+        JoinTree::Derived(relation)
+    }
+}

@@ -1,0 +1,114 @@
+//! What the columns of the analyser's tree stand for.
+
+use std::collections::BTreeMap;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    Value, oid,
+    tree::{Case, Expr, ExprKind, Relation},
+};
+
+use crate::{
+    access::TableRelation,
+    expression::{Assignments, is_not_null},
+    logical::{BlockOrigin, RowMark},
+    plan::{ColumnId, SubplanId},
+};
+
+/// The system columns; the attribute number of the first is -1.
+const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
+pub(super) const CTID: i16 = -1;
+pub(super) const XMIN: i16 = -2;
+pub(super) const TABLE_OID: i16 = -6;
+/// Stands for the row's key. No statement can name it.
+pub(super) const ROW_KEY: i16 = -7;
+
+/// One query of the analyser's tree, and what its expressions have contributed so far.
+pub(super) struct Level {
+    /// Lower registers belong to other queries.
+    pub start: ColumnId,
+    pub relations: Vec<RelationScope>,
+    /// In the order of their targets. Empty while expressions read the rows before grouping.
+    pub group_keys: Vec<GroupKey>,
+    pub aggregates: Assignments,
+    /// The calls of GROUPING, with their arguments as positions among the targets.
+    pub groupings: Vec<(ColumnId, Vec<usize>)>,
+    pub window_calls: Assignments,
+    pub row_marks: Vec<RowMark>,
+    /// The subqueries of `SET (a, b) = (SELECT …)`, by the analyser's numbers.
+    pub row_subqueries: BTreeMap<u32, SubplanId>,
+}
+
+/// An item of GROUP BY.
+pub(super) struct GroupKey {
+    /// As the analyser has it.
+    pub source: Expr,
+    pub column: ColumnId,
+}
+
+/// The columns of one relation.
+#[derive(Clone, Default)]
+pub(super) struct RelationScope {
+    /// By attribute number.
+    pub columns: BTreeMap<i16, Expr>,
+    /// The attribute numbers and names of the whole row's fields.
+    fields: Vec<(i16, String)>,
+    /// NULL exactly where an outer join has found no row of the relation. `None` where that cannot happen.
+    pub presence: Option<Expr>,
+    /// For a stored table.
+    pub table: Option<TableRelation>,
+    /// For a subquery.
+    pub origin: Option<std::rc::Rc<BlockOrigin>>,
+}
+
+impl Level {
+    pub fn new(start: ColumnId, relations: usize) -> Self {
+        let (group_keys, aggregates, groupings, window_calls, row_marks, row_subqueries) = Default::default();
+        let relations = vec![RelationScope::default(); relations];
+        Level { start, relations, group_keys, aggregates, groupings, window_calls, row_marks, row_subqueries }
+    }
+}
+
+/// The name of a column in the statement, by its position from 0.
+pub(super) fn column_name(relation: &Relation, at: usize) -> &str {
+    relation.alias.as_ref().and_then(|names| names.get(at)).unwrap_or(&relation.columns[at].name)
+}
+
+impl RelationScope {
+    pub fn new(relation: &Relation, columns: impl IntoIterator<Item = (i16, Expr)>) -> Self {
+        // A named row type keeps the names of its fields under any alias. A dropped column has the type 0.
+        let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
+        let live = (0..relation.columns.len()).filter(|at| relation.columns[*at].ty != 0);
+        let fields = live.map(|at| (at as i16 + 1, name(at).to_owned())).collect();
+        RelationScope { columns: columns.into_iter().collect(), fields, presence: None, table: None, origin: None }
+    }
+
+    /// A column, or the whole row for 0. 0A000 for a system column that the relation lacks.
+    pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
+        // rupg reads the id of a row version as a `ctid` of another type.
+        let is_version = number == CTID && type_oid != oid::TID;
+        match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
+            Some(value) if number < 0 && value.as_const().is_some() => Ok(self.if_present(value.clone())),
+            Some(value) => Ok(value.clone()),
+            None if number == 0 => self.whole_row(type_oid),
+            None => Err(match usize::try_from(-number - 1).ok().and_then(|at| SYSTEM_COLUMNS.get(at)) {
+                Some(name) => SqlError::unsupported(format_args!("the system column {name} in this place")),
+                None => SqlError::internal("an expression reads a column that is not in scope"),
+            }),
+        }
+    }
+
+    fn whole_row(&self, type_oid: u32) -> SqlResult<Expr> {
+        let fields = self.fields.iter().map(|(number, _)| self.attribute(*number, 0)).collect::<SqlResult<_>>()?;
+        let names = self.fields.iter().map(|(_, name)| name.clone()).collect();
+        Ok(self.if_present(pg::eval::named_row(names, fields, type_oid)))
+    }
+
+    /// A value that is NULL where an outer join has found no row of the relation.
+    fn if_present(&self, value: Expr) -> Expr {
+        let (Some(presence), type_oid) = (&self.presence, value.ty) else { return value };
+        let default = Box::new(Expr::new(ExprKind::Const(Value::Null), type_oid));
+        let case = Case { arg: None, whens: vec![(is_not_null(presence.clone()), value)], default };
+        Expr::new(ExprKind::Case(case), type_oid)
+    }
+}

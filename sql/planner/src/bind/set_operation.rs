@@ -1,0 +1,82 @@
+//! UNION, INTERSECT and EXCEPT. Their query is a block whose FROM is the operation.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    eval::SortOrder,
+    tree::{Query, SetKind, SetOp, SetTree},
+};
+
+use super::{
+    Binder,
+    block::{check_comparable, not_implementable},
+    scope::RelationScope,
+};
+use crate::{
+    join::JoinTree,
+    logical::{Block, Derived, SetOperation, SetOperator},
+    plan::SortKey,
+};
+
+impl Binder<'_, '_> {
+    /// The analyser's targets read the operation's columns as those of its leftmost input.
+    pub(super) fn set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
+        let Block { tree, output, .. } = self.set_operation(query, operation)?;
+        let leftmost = operation.left.leftmost();
+        let columns = (1..=i16::MAX).zip(self.values_of(&output));
+        self.level.relations[leftmost] = RelationScope::new(&query.relations[leftmost], columns);
+        Ok(tree)
+    }
+
+    fn set_operation(&mut self, query: &Query, operation: &SetOp) -> SqlResult<Block> {
+        let work_tables = self.work_tables.len();
+        let kind = self.set_operator(operation)?;
+        let (mut inputs, mut pending) = (Vec::new(), vec![&operation.right, &operation.left]);
+        while let Some(input) = pending.pop() {
+            match input {
+                SetTree::Op(inner)
+                    if kind == SetOperator::Union && inner.kind == SetKind::Union && (inner.all || !operation.all) =>
+                {
+                    pending.extend([&inner.right, &inner.left]);
+                }
+                SetTree::Op(inner) => inputs.push(self.set_operation(query, inner)?),
+                SetTree::Leaf(at) => {
+                    let leaf = query.relations[*at].subquery.as_ref();
+                    inputs.push(self.query(leaf.ok_or_else(|| SqlError::internal("a set operation over no query"))?)?);
+                }
+            }
+        }
+        self.work_tables.truncate(work_tables);
+        let mut columns = Vec::new();
+        for (at, first) in inputs[0].output.iter().enumerate() {
+            // rupg casts the leaves to the types of the topmost operation.
+            let type_oid = self.state.columns[first.index()].type_oid;
+            let name = query.targets.get(at).map_or("", |target| &target.name);
+            columns.push(self.state.named_column(type_oid, "", name));
+        }
+        let keys = operation.groups.iter().map(|group| {
+            let column = columns[group.target];
+            SortKey { column, order: SortOrder::ascending(self.state.columns[column.index()].type_oid) }
+        });
+        let keys = keys.collect();
+        let set = SetOperation { kind, all: operation.all, inputs, columns: columns.clone(), keys };
+        Ok(Block::new(self.derived(Derived::Set(set)), columns))
+    }
+
+    /// Brings the work table of a recursive UNION into scope.
+    fn set_operator(&mut self, operation: &SetOp) -> SqlResult<SetOperator> {
+        if let Some(number) = operation.work {
+            if !operation.groups.iter().all(|group| group.hashable) {
+                return Err(not_implementable("recursive UNION", "All column datatypes must be hashable."));
+            }
+            let work_table = self.state.new_column(pg::oid::INT8);
+            self.work_tables.push((number, work_table));
+            return Ok(SetOperator::Recursive(work_table));
+        }
+        let (operator, name) = match operation.kind {
+            SetKind::Union => (SetOperator::Union, "UNION"),
+            SetKind::Intersect => (SetOperator::Intersect, "INTERSECT"),
+            SetKind::Except => (SetOperator::Except, "EXCEPT"),
+        };
+        check_comparable(&operation.groups, name).map(|()| operator)
+    }
+}

@@ -1,0 +1,154 @@
+//! Subqueries in expressions. EXISTS, NOT EXISTS and IN at the top of a condition become joins where PostgreSQL's
+//! `pull_up_sublinks` makes them joins. All others become subplans.
+
+use catalog::error::SqlResult;
+use pg::{
+    eval, oid,
+    tree::{self, BoolOp, Expr, ExprKind, SubLinkKind},
+};
+
+use super::{Binder, from::Position};
+use crate::{
+    cost::SubplanSummary,
+    expression::{Assignments, Columns, returns_set, substitute},
+    join::JoinTree,
+    logical::{Block, SubLink, SubQuery, inner_join, into_items, items_of, outer_join, tree_columns},
+    plan::{ColumnId, JoinType, SubplanId},
+    rewrite,
+};
+
+impl Binder<'_, '_> {
+    /// Applies the conjuncts of WHERE, or of an inner join's ON, to a tree.
+    pub(super) fn restrict<'e>(
+        &mut self,
+        tree: JoinTree,
+        sources: impl Iterator<Item = &'e Expr>,
+    ) -> SqlResult<JoinTree> {
+        let (mut items, mut conditions) = into_items(tree);
+        for source in sources {
+            let Some((link, join_type)) = join_candidate(source) else {
+                conditions.push(self.expr(source)?);
+                continue;
+            };
+            let subquery = self.sublink_query(link)?;
+            let left: Columns = items.iter().flat_map(tree_columns).collect();
+            if self.can_join(&subquery, &left) {
+                let (right, on) = self.join_input(subquery, &left);
+                items = vec![outer_join(join_type, inner_join(items, Vec::new()), right, on)];
+                continue;
+            }
+            let value = eval::subplan(self.add_sublink(subquery), oid::BOOL, -1);
+            conditions.push(match join_type {
+                JoinType::Anti => Expr::new(ExprKind::Bool(BoolOp::Not, vec![value]), oid::BOOL),
+                _ => value,
+            });
+        }
+        Ok(inner_join(items, conditions))
+    }
+
+    /// Only the future join condition reads this query, and it reads only `left`.
+    fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
+        let (items, conditions) = items_of(&block.tree);
+        let (mut right, mut on) = (self.usage(), self.usage());
+        match test {
+            Some(test) => (right.block(block), on.exprs([test])),
+            None if block.is_plain() && block.output.is_empty() && block.row_marks.is_empty() => {
+                (right.trees(items), on.exprs(conditions))
+            }
+            None => return false,
+        };
+        let mut read = on.read.difference(&right.assigned);
+        right.outer_columns().iter().all(|column| *column < self.level.start)
+            && read.all(|column| *column < self.level.start || left.contains(column))
+            && on.reads_any(left)
+            && !on.is_volatile
+    }
+
+    /// The right side and the conditions of a semi or anti join.
+    fn join_input(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
+        let Some(mut test) = test else {
+            let conditions = self.take_lateral_conditions(&mut block.tree, left);
+            return (block.tree, conditions);
+        };
+        let output = block.output.clone();
+        let (tree, values) = self.subquery(block, Position { is_nullable: false, reach: self.next_column() }, false);
+        substitute(&mut test, &output.into_iter().zip(values).collect::<Assignments>());
+        (tree, vec![test])
+    }
+
+    /// The expression that runs a subquery as a subplan.
+    pub(super) fn sublink(&mut self, link: &tree::SubLink, source: &Expr) -> SqlResult<Expr> {
+        let SubLinkKind::Multi { id: number, column } = link.kind else {
+            let subquery = self.sublink_query(link)?;
+            return Ok(eval::subplan(self.add_sublink(subquery), source.ty, source.typmod));
+        };
+        let id = match self.level.row_subqueries.get(&number) {
+            Some(id) => *id,
+            None => {
+                let row = self.level.relations.iter().take(1).flat_map(|relation| relation.columns.values());
+                let updated_row = row.filter_map(eval::as_column).collect();
+                let subquery = SubQuery { updated_row, ..self.sublink_query(link)? };
+                self.add_sublink(subquery)
+            }
+        };
+        self.level.row_subqueries.insert(number, id);
+        let field = ExprKind::FieldSelect(Box::new(eval::subplan(id, oid::RECORD, -1)), column);
+        Ok(Expr { kind: field, ..*source })
+    }
+
+    fn sublink_query(&mut self, link: &tree::SubLink) -> SqlResult<SubQuery> {
+        let mut block = self.query(&link.query)?;
+        if link.kind == SubLinkKind::Exists && self.has_rows_of_from(&mut block)? {
+            block = Block::new(block.tree, Vec::new());
+        }
+        let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
+        // A query without FROM computes the expression once for each row of the queries around it.
+        let level_start = if self.level.relations.is_empty() { ColumnId(0) } else { self.level.start };
+        Ok(SubQuery { kind: link.kind, block, test, level_start, updated_row: Vec::new() })
+    }
+
+    /// The block has a row exactly if its FROM and WHERE have one (PostgreSQL's `simplify_EXISTS_query`).
+    fn has_rows_of_from(&mut self, block: &mut Block) -> SqlResult<bool> {
+        let aggregates = block.grouping.as_ref().is_some_and(|grouping| {
+            grouping.keys.is_empty()
+                || !grouping.calls.is_empty()
+                || !grouping.having.is_empty()
+                || grouping.sets.is_some()
+        });
+        let has_sets = block.row_assignments().flatten().any(|(_, expr)| returns_set(expr));
+        if aggregates
+            || has_sets
+            || !block.windows.is_empty()
+            || !block.row_marks.is_empty()
+            || block.limit.offset.is_some()
+        {
+            return Ok(false);
+        }
+        let Some(count) = &mut block.limit.count else { return Ok(true) };
+        rewrite::fold(self.state, count)?;
+        Ok(count.as_const().is_some_and(|count| count.as_i64().is_none_or(|count| count > 0)))
+    }
+
+    fn add_sublink(&mut self, subquery: SubQuery) -> SubplanId {
+        let id = SubplanId(self.state.sublinks.len() as u32);
+        let mut usage = self.usage();
+        usage.block(&subquery.block).exprs(&subquery.test);
+        let summary = SubplanSummary { columns: usage.outer_columns(), is_volatile: usage.is_volatile, cost: 0.0 };
+        self.state.estimator.add_subplan(id, summary);
+        self.state.sublinks.push(SubLink::Unplanned(subquery));
+        id
+    }
+}
+
+fn join_candidate(condition: &Expr) -> Option<(&tree::SubLink, JoinType)> {
+    match &condition.kind {
+        ExprKind::SubLink(link) if matches!(link.kind, SubLinkKind::Exists | SubLinkKind::Any) => {
+            Some((link, JoinType::Semi))
+        }
+        ExprKind::Bool(BoolOp::Not, operands) => match &operands.first()?.kind {
+            ExprKind::SubLink(link) if link.kind == SubLinkKind::Exists => Some((link, JoinType::Anti)),
+            _ => None,
+        },
+        _ => None,
+    }
+}

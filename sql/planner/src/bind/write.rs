@@ -1,0 +1,63 @@
+//! The parts of a write, as `modify` asks for them.
+
+use std::collections::BTreeMap;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::tree::{Expr, Query};
+
+use super::{Binder, scope::RelationScope};
+use crate::{
+    access::Goal,
+    expression::Columns,
+    logical::{reduce_outer_joins, table_columns},
+    plan::Branch,
+    rewrite,
+    source::{Clause, QueryPlanner, WriteSource},
+    state::PlannerState,
+    upper,
+};
+
+impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
+    fn state(&mut self) -> &mut PlannerState<'a> {
+        self.state
+    }
+
+    fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch> {
+        let block = self.in_level(query, |binder| binder.block(query))?;
+        self.plan_whole(block, None)
+    }
+
+    fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource> {
+        let (tree, targets, table) = self.in_level(query, |binder| {
+            let (tree, targets) = (binder.join_tree(query)?, binder.folded_targets(query)?);
+            Ok((tree, targets, binder.level.relations.get_mut(target).and_then(|relation| relation.table.take())))
+        })?;
+        let table = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;
+        let locked: Columns = table_columns(&table).collect();
+        let needed = &self.usage().exprs(&targets).read | &locked;
+        let tree = reduce_outer_joins(rewrite::simplify_tree(self.state, tree, &mut needed.clone())?);
+        let (path, recheck) = upper::plan_joins(self.state, tree, needed, Goal::default(), locked)?;
+        Ok(WriteSource { node: path.node, targets, table, recheck })
+    }
+
+    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
+        self.in_level(clause, |binder| {
+            // The given rows are the clause's own, although their registers are older.
+            binder.level.start = crate::plan::ColumnId(0);
+            let relations = clause.relations.iter().zip(rows);
+            binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();
+            let targets = binder.folded_targets(clause)?;
+            let mut filter = binder.optional(&clause.filter)?;
+            filter.iter_mut().try_for_each(|filter| rewrite::fold(binder.state, filter))?;
+            Ok(Clause { filter, targets })
+        })
+    }
+}
+
+impl Binder<'_, '_> {
+    fn folded_targets(&mut self, query: &Query) -> SqlResult<Vec<Expr>> {
+        let mut targets = self.exprs(query.targets.iter().map(|target| &target.expr))?;
+        targets.iter_mut().try_for_each(|target| rewrite::fold(self.state, target))?;
+        Ok(targets)
+    }
+}

@@ -1,0 +1,141 @@
+//! The choice between a row plan and the columnar engine.
+//!
+//! Each block is offered twice: its FROM and WHERE, and then the whole block. The engine reads whole tables, or ranges of their
+//! primary keys, and joins by hash tables. So its cost follows from the tables that the row plan scans, without a plan of its own.
+
+mod block;
+
+use std::collections::BTreeSet;
+
+use pg::{
+    eval::as_column,
+    tree::{Expr, Query},
+};
+
+use crate::{
+    cost,
+    expression::{as_equality, as_subplan},
+    logical::SubLink,
+    plan::{Access, ColumnId, ColumnarMode, ColumnarScan, Estimate, Node, NodeKind, Scan, ScanColumn},
+    state::PlannerState,
+};
+
+/// Microseconds to make and start the operators of a run.
+const STARTUP: f64 = 500.0;
+/// The same for each scan, with its join.
+const SCAN_STARTUP: f64 = 300.0;
+/// Microseconds to read one row of a column block, and to filter, join or aggregate it.
+const INPUT_ROW: f64 = 0.025;
+/// That covers values of so many bytes, which is also the width of a column without statistics.
+const NARROW_BYTES: f64 = 32.0;
+/// Microseconds to hand one value of the result to the executor.
+const OUTPUT_VALUE: f64 = 0.02;
+/// The same for each of its bytes, which are copied twice.
+const OUTPUT_BYTE: f64 = 0.003;
+/// Stores keep no column blocks worth the start for scans of fewer rows.
+const MIN_ROWS: f64 = 4000.0;
+/// The engine holds a result until it is complete, so a larger one streams from the row plan.
+const MAX_OUTPUT_BYTES: f64 = 256e6;
+
+/// What the reader of a block wants.
+#[derive(Clone, Copy)]
+pub(crate) struct Offer<'a> {
+    /// One register for each column of the offered query.
+    pub columns: &'a [ColumnId],
+    /// It stops after about so many rows.
+    pub wanted_rows: Option<f64>,
+    /// It must sort the engine's rows, but not those of the row plan.
+    pub loses_order: bool,
+    /// The block only computes targets over its FROM and WHERE, which the executor does without converting them.
+    pub only_projects: bool,
+}
+
+/// A columnar leaf in the place of `row_plan`, if it is cheaper or forced. `query` must give the same rows as `row_plan`.
+pub(crate) fn choose(
+    state: &PlannerState,
+    row_plan: &Node,
+    offer: Offer,
+    query: impl FnOnce() -> Option<Query>,
+) -> Option<Node> {
+    let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;
+    let rows = row_plan.estimate;
+    let share = offer.wanted_rows.map_or(1.0, |wanted| (wanted / rows.rows).min(1.0));
+    let (row_cost, is_forced) = (rows.startup + share * (rows.total - rows.startup), mode == ColumnarMode::Force);
+    if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || offer.only_projects) {
+        return None;
+    }
+    let (scans, init_cost) = scans_below(state, row_plan);
+    let input_rows: f64 = scans.iter().map(|scan| input_rows(state, scan)).sum();
+    let width = state.estimator.width(offer.columns.iter().copied());
+    let startup = STARTUP + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
+    let total = startup + rows.rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
+    let estimate = Estimate { rows: rows.rows, width, startup, total };
+    let suits = input_rows >= MIN_ROWS
+        && rows.rows * width <= MAX_OUTPUT_BYTES
+        && !scans.iter().any(|scan| joins_by_range(scan));
+    let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
+    if !is_forced && (!suits || own_cost > row_cost + init_cost) {
+        return None;
+    }
+    let accepted = query()
+        .and_then(|query| block::prepare(state, query, &scans))
+        .and_then(|(block, arguments)| Some((engine.accept(block)?, arguments)));
+    state.request.runtime.activate();
+    let (plan, arguments) = accepted?;
+    let leaf = ColumnarScan { plan, arguments, columns: offer.columns.to_vec(), row_plan: row_plan.clone() };
+    Some(Node::new(NodeKind::Columnar(leaf), estimate))
+}
+
+/// The scans of a plan, of its subplans and of the WITH queries that it reads. With them comes the cost of the subplans that run
+/// once, which the plan's own estimate leaves out.
+fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f64) {
+    let (mut nodes, mut exprs, mut scans) = (vec![root], Vec::<&Expr>::new(), Vec::new());
+    let (mut ctes, mut subplans, mut init_cost) = (BTreeSet::new(), BTreeSet::new(), 0.0);
+    while let Some(node) = nodes.pop() {
+        match &*node.kind {
+            NodeKind::Scan(scan) => scans.push(scan),
+            NodeKind::CteScan(scan) if ctes.insert(scan.cte) => nodes.push(&state.ctes[scan.cte].root),
+            _ => nodes.extend(node.inputs()),
+        }
+        exprs.extend(node.exprs());
+        while let Some(expr) = exprs.pop() {
+            exprs.extend(expr.children());
+            let new = as_subplan(expr).filter(|id| subplans.insert(*id));
+            if let Some(SubLink::Planned { plan: subplan, .. }) = new.map(|id| &state.sublinks[id.0 as usize]) {
+                nodes.push(&subplan.root);
+                init_cost += if subplan.outer_columns.is_empty() { subplan.root.estimate.total } else { 0.0 };
+                exprs.extend(subplan.kind.scalars().into_iter().map(|test| test.expr()));
+            }
+        }
+    }
+    (scans, init_cost)
+}
+
+/// Wide columns have no blocks until a scan builds them from the rows, and they push other blocks out of the stores' memory.
+fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
+    let widths = scan.columns.iter().map(|(column, _)| state.estimator.width([*column]));
+    let wide_bytes: f64 = widths.filter(|bytes| *bytes > NARROW_BYTES).sum();
+    SCAN_STARTUP + input_rows(state, scan) * (INPUT_ROW + wide_bytes * cost::BYTE)
+}
+
+/// The rows of a scan's table that the engine reads. Only constant bounds on the first column of the primary key spare any.
+fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
+    let first = scan.table.key.first().filter(|at| !scan.table.columns[**at].column_type.is_opaque());
+    let key = scan.columns.iter().find(|(_, column)| Some(*column) == first.copied().map(ScanColumn::Column));
+    let is_bound = |condition: &&Expr| key.is_some_and(|(key, _)| state.estimator.columns(condition).iter().eq([key]));
+    let bounds = Vec::from_iter(scan.index_conditions().iter().filter(is_bound).cloned());
+    let rows = (state.request.statistics)(&scan.table).map_or(0, |known| known.summary.rows);
+    rows as f64 * state.estimator.selectivity(&bounds)
+}
+
+/// The scan finds the partners of an outer row without an equality. The engine would compare all pairs.
+fn joins_by_range(scan: &Scan) -> bool {
+    let reads_row = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part)).is_some();
+    let bounds = match &scan.access {
+        Access::Index(index) => index.bounds.scalars(),
+        Access::KeySet(set) => set.scalars(),
+    };
+    let mut equalities = scan.index_conditions().iter().filter_map(as_equality);
+    bounds.iter().any(|bound| reads_row(bound.expr()))
+        && !equalities.any(|(left, right, _)| reads_row(left) && reads_row(right))
+}

@@ -1,0 +1,74 @@
+//! Whether a plan for unknown parameters can stand in for plans for their values (manual, PREPARE).
+//!
+//! Costs alone cannot say that. The cost of a range between two parameters is a guess, and a plan that lacks a partial index
+//! does not know how rare its rows are.
+
+use std::{
+    collections::BTreeSet,
+    mem::{Discriminant, discriminant},
+};
+
+use catalog::descriptor::PRIMARY_INDEX;
+
+use crate::plan::{Access, IndexBounds, KeySet, Node, NodeKind, Plan};
+
+/// The time that planning takes, for each scan.
+const PLANNING: f64 = 100.0;
+/// A statement that runs so many times as long as its planning is always planned for its values.
+const LONG_RUN: f64 = 50.0;
+
+/// What decides the speed of a plan.
+#[derive(Default, PartialEq)]
+struct Shape {
+    /// The ids of each table and index that is read, and how many of its columns have bounds.
+    indexes: BTreeSet<(u32, u32, usize)>,
+    /// The joins and sorts, in a fixed order.
+    operators: Vec<Discriminant<NodeKind>>,
+    has_columnar: bool,
+}
+
+impl Shape {
+    fn of(plan: &Plan) -> Shape {
+        let mut shape = Shape::default();
+        for node in plan.nodes() {
+            match &*node.kind {
+                NodeKind::Scan(scan) => shape.add_scan(scan.table.id, &scan.access),
+                NodeKind::Columnar(_) => shape.has_columnar = true,
+                kind @ (NodeKind::NestedLoop(_) | NodeKind::HashJoin(_) | NodeKind::Sort(_)) => {
+                    shape.operators.push(discriminant(kind));
+                }
+                _ => {}
+            }
+        }
+        shape
+    }
+
+    fn add_scan(&mut self, table: u32, access: &Access) {
+        let of_bounds = |bounds: &IndexBounds| {
+            let index = bounds.index.as_ref().map_or(PRIMARY_INDEX, |index| index.descriptor.id);
+            (table, index, bounds.equal.len() + usize::from(!bounds.range.is_empty()))
+        };
+        match access {
+            Access::Index(scan) => self.indexes.extend([of_bounds(&scan.bounds)]),
+            Access::KeySet(set) => self.indexes.extend(set.leaves().into_iter().map(|leaf| match leaf {
+                KeySet::Index(bounds) => of_bounds(bounds),
+                KeySet::Terms(search) => (table, search.index.descriptor.id, 1),
+                _ => (table, PRIMARY_INDEX, 1),
+            })),
+        }
+    }
+}
+
+/// `generic` serves the parameters of `custom` about as fast as planning and running `custom` does.
+pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
+    let (generic_shape, custom_shape) = (Shape::of(generic), Shape::of(custom));
+    let planning = PLANNING * (custom_shape.indexes.len() + 1) as f64;
+    let depends_on_values = |node: &Node| matches!(&*node.kind, NodeKind::Scan(scan) if scan.depends_on_values);
+    if generic.root.estimate.total > LONG_RUN * planning || generic.nodes().into_iter().any(depends_on_values) {
+        return false;
+    }
+    generic_shape == custom_shape
+        || (generic_shape.has_columnar == custom_shape.has_columnar
+            && custom_shape.indexes.is_subset(&generic_shape.indexes)
+            && generic.root.estimate.total <= custom.root.estimate.total + planning)
+}

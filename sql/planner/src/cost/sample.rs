@@ -1,0 +1,209 @@
+//! The rows of one stored table. Conditions run over its sample, which also shows correlated columns.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+
+use catalog::{Table, types::PgType};
+use pg::{
+    Runtime, Value,
+    eval::{ColumnId, RowEnvironment, Scalar, as_column},
+    tree::{Expr, ExprKind, Volatility, behaviour},
+};
+use table::statistics::TableStatistics;
+
+use super::{
+    ColumnEstimate, Estimator, OPERATOR,
+    estimator::{UNKNOWN_DISTINCT, UNKNOWN_WIDTH},
+    selectivity::{Model, NARROW, list_length},
+};
+use crate::{
+    plan::ScanColumn,
+    predicate::{Predicate, Test, has_parameter},
+};
+
+/// The rows of a table without statistics.
+const UNKNOWN_ROWS: f64 = 1000.0;
+/// So many conditions of a table run over its sample at most.
+const MAX_SAMPLED_CONDITIONS: usize = 16;
+/// A condition with more calls than this, by `pg_proc.procost`, does not run over the sample.
+const MAX_SAMPLED_CALLS: f64 = 32.0;
+/// The rows of the sample for a condition over documents, arrays or long texts, which take microseconds each.
+const SLOW_SAMPLE_ROWS: usize = 100;
+/// A longer value is slow.
+const SLOW_WIDTH: f64 = 100.0;
+
+/// Whether each of the sample's first rows meets a condition.
+type SampleMatches = Rc<[bool]>;
+
+/// The statistics of a table, over the registers of one relation.
+pub(crate) struct TableEstimate {
+    pub rows: f64,
+    /// Stored bytes of a row.
+    pub row_bytes: f64,
+    table: Table,
+    statistics: Option<Arc<TableStatistics>>,
+    /// With the position of each in the table, unless it is a system column.
+    columns: BTreeMap<ColumnId, (Option<usize>, ColumnEstimate)>,
+    matches: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
+}
+
+impl TableEstimate {
+    /// Also makes the columns known to `estimator`.
+    pub fn new(
+        table: &Table,
+        statistics: Option<Arc<TableStatistics>>,
+        columns: &[(ColumnId, ScanColumn)],
+        estimator: &Estimator,
+    ) -> Self {
+        // A table that was empty at its analysis is about to be filled.
+        let statistics = statistics.filter(|known| known.summary.rows > 0);
+        let rows = statistics.as_ref().map_or(UNKNOWN_ROWS, |known| known.summary.rows as f64);
+        let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref());
+        let row_bytes = match statistics.as_ref().filter(|known| known.summary.bytes > 0) {
+            Some(known) => known.summary.bytes as f64 / rows,
+            None => (0..table.columns.len()).map(|at| column(at).width).sum(),
+        };
+        let system = |distinct, width| {
+            (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, is_measured: false })
+        };
+        let columns = BTreeMap::from_iter(columns.iter().map(|(id, source)| match *source {
+            ScanColumn::Column(at) => (*id, (Some(at), column(at))),
+            ScanColumn::TableOid => (*id, system(1.0, 4.0)),
+            ScanColumn::RowValue => (*id, system(rows, row_bytes)),
+            _ => (*id, system(rows, 6.0)),
+        }));
+        columns.iter().for_each(|(id, (_, known))| estimator.add_column(*id, *known));
+        TableEstimate { rows, row_bytes, table: Arc::clone(table), statistics, columns, matches: RefCell::default() }
+    }
+
+    /// The expression reads a row of the table.
+    pub fn is_read_by(&self, expr: &Expr, estimator: &Estimator) -> bool {
+        estimator.reads(expr, |column| self.columns.contains_key(&column))
+    }
+
+    /// The share of the rows that meet all conditions. Without a runtime the sample is not used.
+    pub fn selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
+        let model = Model {
+            reads_row: &|expr| self.is_read_by(expr, estimator),
+            origin: &|expr| Some(self.columns.get(&estimator.only_column(expr)?)?.1),
+        };
+        let (mut sampled, mut matches, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for condition in conditions.iter().copied() {
+            match runtime.and_then(|runtime| self.sample_matches(condition, estimator, runtime)) {
+                Some(found) => {
+                    sampled.push(condition);
+                    matches.push(found);
+                }
+                None => others.push(condition),
+            }
+        }
+        let Some(drawn) = matches.iter().map(|found| found.len()).min() else { return model.all(&others) };
+        let hits = (0..drawn).filter(|row| matches.iter().all(|found| found[*row])).count() as f64;
+        let expected = model.all(&sampled) * drawn as f64;
+        // A difference that chance explains must not change a plan.
+        let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
+        // An example may narrow a range but not widen it: a plan for many rows is far worse for few than the reverse.
+        let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
+        model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
+    }
+
+    fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<SampleMatches> {
+        let statistics = self.statistics.as_ref().filter(|known| known.drawn > 0)?;
+        let mut known = self.matches.borrow_mut();
+        if let Some((_, found)) = known.iter().find(|(other, _)| other == condition) {
+            return found.clone();
+        }
+        if known.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
+            return None;
+        }
+        let found = self.run(condition, statistics, estimator, runtime);
+        // Decoding a value changes the types that the thread knows.
+        runtime.activate();
+        known.push((condition.clone(), found.clone()));
+        found
+    }
+
+    /// The condition can run over the sample at a small cost, and the counts do not say enough.
+    fn needs_sample(&self, condition: &Expr, estimator: &Estimator) -> bool {
+        let predicate = Predicate::of(condition, &|expr| self.is_read_by(expr, estimator));
+        let is_range = match predicate.as_ref().map(|own| &own.test) {
+            Some(Test::Compare(own, _) | Test::CompareAcross(own, _)) => own.is_lower_bound() != own.is_upper_bound(),
+            _ => false,
+        };
+        let is_unknown = |expr: &Expr| match expr.kind {
+            ExprKind::Param(number) => !is_range || number > estimator.example_parameters.len(),
+            ExprKind::SubColumn(_) | ExprKind::CoerceToDomain(..) | ExprKind::CurrentOf(_) => true,
+            // `behaviour` does not look at these operators, which may be a user's.
+            ExprKind::ScalarArrayOp { func, .. }
+            | ExprKind::Distinct { equal: func, .. }
+            | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),
+            _ => as_column(expr).is_some_and(|column| !self.columns.contains_key(&column)),
+        };
+        let is_counted = |predicate: Predicate| {
+            let known = as_column(predicate.subject).and_then(|column| self.columns.get(&column));
+            list_length(&predicate.test) > MAX_SAMPLED_CALLS
+                || (predicate.is_list() && known.is_some_and(|(_, known)| known.distinct >= 0.95 * self.rows))
+        };
+        condition.find(0, &mut |expr, _| is_unknown(expr).then_some(())).is_none()
+            && !predicate.is_some_and(is_counted)
+            && estimator.cost(condition) <= MAX_SAMPLED_CALLS * OPERATOR
+            && matches!(behaviour(condition), (Volatility::Immutable | Volatility::Stable, false))
+    }
+
+    /// `None` where the condition fails. The user must not see an error about a sampled row.
+    fn run(
+        &self,
+        condition: &Expr,
+        statistics: &TableStatistics,
+        estimator: &Estimator,
+        runtime: &Runtime,
+    ) -> Option<SampleMatches> {
+        let (mut columns, mut rows) = (Vec::new(), statistics.drawn);
+        for id in estimator.columns(condition) {
+            let (at, known) = *self.columns.get(&id)?;
+            let of = self.table.columns[at?].column_type.pg_type;
+            if known.width > SLOW_WIDTH || of.is_array() || matches!(of, PgType::Json | PgType::Other(pg::oid::JSONB)) {
+                rows = rows.min(SLOW_SAMPLE_ROWS);
+            }
+            columns.push((id.index(), statistics.sample_column(&self.table, at?)?));
+        }
+        let mut registers = vec![Value::Null; columns.last()?.0 + 1];
+        let (test, stride) = (Scalar::new(condition.clone()), coprime_stride(statistics.drawn));
+        let meets = |number: usize| {
+            for (register, values) in &columns {
+                registers[*register].clone_from(values.get(number * stride % statistics.drawn)?);
+            }
+            test.is_true(&mut RowEnvironment::new(&registers, &estimator.example_parameters, runtime)).ok()
+        };
+        (0..rows).map(meets).collect()
+    }
+}
+
+/// A step by which the first rows come from all parts of a sample, which is sorted, and no row comes twice.
+fn coprime_stride(rows: usize) -> usize {
+    const PRIME: usize = 617;
+    if rows.is_multiple_of(PRIME) { 1 } else { PRIME }
+}
+
+fn column_estimate(table: &Table, at: usize, rows: f64, statistics: Option<&TableStatistics>) -> ColumnEstimate {
+    let column = &table.columns[at];
+    let summary = statistics.and_then(|known| known.summary.columns.get(&column.id));
+    let (distinct, null_share, width) = match summary {
+        Some(known) => (known.distinct, known.null_share, f64::from(known.width)),
+        None => {
+            let length = Some(f64::from(column.column_type.pg_type.row().len)).filter(|length| *length > 0.0);
+            // Who makes an index expects few rows for each value, however large the table gets.
+            let is_indexed =
+                table.key.first() == Some(&at) || table.indexes.iter().any(|own| own.positions().next() == Some(at));
+            let distinct = if is_indexed { rows * UNKNOWN_DISTINCT / UNKNOWN_ROWS } else { UNKNOWN_DISTINCT };
+            (distinct, if column.nullable { NARROW } else { 0.0 }, length.unwrap_or(UNKNOWN_WIDTH))
+        }
+    };
+    let distinct = if table.unique_index(&[at]).is_some() { rows * (1.0 - null_share) } else { distinct };
+    ColumnEstimate {
+        distinct: distinct.clamp(1.0, rows),
+        null_share,
+        width,
+        table_rows: rows,
+        is_measured: summary.is_some(),
+    }
+}

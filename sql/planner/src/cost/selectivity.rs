@@ -1,0 +1,109 @@
+//! The share of rows that meet a condition, by counts alone (manual, 75.1). The guesses are PostgreSQL's.
+
+use pg::{
+    Value, oid,
+    operators::{Operator, Strategy, is_same},
+    tree::{BoolOp, Expr, ExprKind},
+};
+
+use super::estimator::{ColumnEstimate, UNKNOWN_DISTINCT};
+use crate::predicate::{Predicate, Test, operands};
+
+/// Of an inequality, and of a condition of which nothing is known.
+const INEQUALITY: f64 = 1.0 / 3.0;
+/// Of two bounds, a pattern, a containment and IS NULL.
+pub(super) const NARROW: f64 = 0.005;
+/// Such a condition is expected to leave so many rows at most. An application's searches do not widen as its tables grow.
+const NARROW_ROWS: f64 = 100.0;
+/// The elements of an array that is not known.
+const UNKNOWN_ELEMENTS: f64 = 10.0;
+
+/// What is known of the rows of one relation.
+pub(super) struct Model<'a> {
+    pub reads_row: &'a dyn Fn(&Expr) -> bool,
+    pub origin: &'a dyn Fn(&Expr) -> Option<ColumnEstimate>,
+}
+
+/// The number of values that an equality or a list allows.
+pub(crate) fn list_length(test: &Test) -> f64 {
+    match test {
+        Test::OneOf(values) => values.len() as f64,
+        Test::ElementOf(Expr { kind: ExprKind::Const(Value::Array(array)), .. }) => array.values.len() as f64,
+        Test::ElementOf(_) => UNKNOWN_ELEMENTS,
+        _ => 1.0,
+    }
+}
+
+impl Model<'_> {
+    /// Conditions count as independent, but for the bounds of one subject.
+    pub fn all(&self, conditions: &[&Expr]) -> f64 {
+        // Each subject with whether it has a lower and an upper bound.
+        let (mut share, mut ranges) = (1.0, Vec::<(&Expr, [bool; 2])>::new());
+        for condition in conditions.iter().flat_map(|condition| operands(BoolOp::And, condition)) {
+            match Predicate::of(condition, self.reads_row) {
+                Some(Predicate {
+                    subject,
+                    test: Test::Compare(strategy, _) | Test::CompareAcross(strategy, _),
+                    ..
+                }) if strategy.is_lower_bound() != strategy.is_upper_bound() => {
+                    let at = ranges.iter().position(|(known, _)| is_same(known, subject)).unwrap_or(ranges.len());
+                    ranges.resize(ranges.len().max(at + 1), (subject, [false; 2]));
+                    ranges[at].1[usize::from(strategy.is_upper_bound())] = true;
+                }
+                Some(predicate) => share *= self.predicate(&predicate).clamp(0.0, 1.0),
+                None => share *= self.other(condition),
+            }
+        }
+        ranges.into_iter().fold(share, |share, (subject, sides)| {
+            share * if sides == [true; 2] { self.narrow(subject) } else { INEQUALITY }
+        })
+    }
+
+    fn narrow(&self, subject: &Expr) -> f64 {
+        (self.origin)(subject).map_or(NARROW, |known| NARROW.min(NARROW_ROWS / known.table_rows))
+    }
+
+    fn equality(&self, subject: &Expr) -> f64 {
+        match (self.origin)(subject) {
+            _ if subject.ty == oid::BOOL => 0.5,
+            Some(known) => (1.0 - known.null_share) / known.distinct,
+            None => 1.0 / UNKNOWN_DISTINCT,
+        }
+    }
+
+    fn predicate(&self, Predicate { subject, test, .. }: &Predicate) -> f64 {
+        let nulls = || (self.origin)(subject).map_or(NARROW, |known| known.null_share);
+        match test {
+            Test::Compare(Strategy::NotEqual, _) | Test::CompareAcross(Strategy::NotEqual, _) => {
+                1.0 - self.equality(subject) - nulls()
+            }
+            Test::IsNull(true) => nulls(),
+            Test::IsNull(false) => 1.0 - nulls(),
+            Test::Operator(name, _) if name.starts_with('!') || *name == "<>" => 1.0 - NARROW,
+            Test::Operator(..) => self.narrow(subject),
+            _ => list_length(test) * self.equality(subject),
+        }
+    }
+
+    fn other(&self, condition: &Expr) -> f64 {
+        match (&condition.kind, Operator::of_call(condition)) {
+            (ExprKind::Const(value), _) => f64::from(*value == Value::Bool(true)),
+            (ExprKind::Bool(BoolOp::Or, arms), _) => {
+                1.0 - arms.iter().map(|arm| 1.0 - self.all(&[arm])).product::<f64>()
+            }
+            (ExprKind::ScalarArrayOp { any: false, .. } | ExprKind::Distinct { not: false, .. }, _) => 1.0 - NARROW,
+            _ if !(self.reads_row)(condition) => 0.5,
+            (ExprKind::ScalarArrayOp { args, .. }, _) => {
+                args.first().map_or(1.0, |subject| (UNKNOWN_ELEMENTS * self.equality(subject)).min(INEQUALITY))
+            }
+            (ExprKind::Distinct { args, .. }, _) => args.iter().map(|side| self.equality(side)).fold(1.0, f64::min),
+            (_, Some((operator, left, right))) => match operator.strategy {
+                Some(Strategy::Equal) => self.equality(left).min(self.equality(right)),
+                Some(Strategy::NotEqual) => 1.0 - NARROW,
+                Some(_) => INEQUALITY,
+                None => NARROW,
+            },
+            _ => INEQUALITY,
+        }
+    }
+}

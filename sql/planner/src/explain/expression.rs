@@ -1,0 +1,149 @@
+//! Registers and expressions as text. A computed register is shown as its expression.
+
+use std::{cell::Cell, collections::BTreeMap};
+
+use pg::{
+    Runtime,
+    eval::as_column,
+    plan_text::ExprPrinter,
+    quoted,
+    tree::{Expr, ExprKind},
+};
+
+use super::Property;
+use crate::plan::{ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, SubplanKind};
+
+/// So many computed registers are written out in one expression. Each may read another twice, so the text could be exponential.
+const MAX_EXPANSIONS: usize = 64;
+
+enum Definition<'a> {
+    Expr(&'a Expr),
+    /// A column of a set operation is shown as that of its first branch.
+    Copy(ColumnId),
+}
+
+/// Writes the expressions of one plan.
+pub(super) struct ExprWriter<'a> {
+    plan: &'a Plan,
+    runtime: &'a Runtime<'a>,
+    definitions: BTreeMap<ColumnId, Definition<'a>>,
+    /// Columns have the names of their relations before them.
+    is_qualified: bool,
+    is_verbose: bool,
+}
+
+impl<'a> ExprWriter<'a> {
+    pub fn new(plan: &'a Plan, runtime: &'a Runtime<'a>, is_verbose: bool) -> Self {
+        let (mut exprs, mut copies, mut leaves) = (Vec::new(), Vec::new(), 0);
+        for node in plan.nodes() {
+            leaves += usize::from(node.inputs().is_empty());
+            match &*node.kind {
+                NodeKind::Project(own) => exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr()))),
+                NodeKind::ProjectSet(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
+                NodeKind::Aggregate(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
+                NodeKind::Window(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
+                NodeKind::ModifyTable(own) => {
+                    exprs.extend(
+                        own.returning.iter().flat_map(|own| &own.columns).map(|(id, value)| (*id, value.expr())),
+                    );
+                }
+                NodeKind::Append(_) | NodeKind::SetOp(_) | NodeKind::RecursiveUnion(_) => {
+                    copies.extend(
+                        node.assigned_columns().into_iter().zip(node.key_columns()).filter(|(to, from)| to != from),
+                    );
+                }
+                _ => {}
+            }
+        }
+        let copies = copies.into_iter().map(|(to, from)| (to, Definition::Copy(from)));
+        let definitions = copies.chain(exprs.into_iter().map(|(id, expr)| (id, Definition::Expr(expr)))).collect();
+        ExprWriter { plan, runtime, definitions, is_qualified: leaves > 1, is_verbose }
+    }
+
+    /// The name of a subplan.
+    pub fn subplan_name(&self, id: usize) -> String {
+        format!("{} {}", self.subplan_kind(id), id + 1)
+    }
+
+    /// An init plan gives one value for the whole statement.
+    pub fn subplan_kind(&self, id: usize) -> &'static str {
+        let is_init =
+            self.plan.subplans.get(id).is_some_and(|own| own.outer_columns.is_empty() && own.kind.scalars().is_empty());
+        if is_init { "InitPlan" } else { "SubPlan" }
+    }
+
+    /// `scanned` is the relation whose columns need no qualifier.
+    fn expr_within(&self, expr: &Expr, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
+        let reference = |expr: &Expr| match expr.kind {
+            ExprKind::SubColumn(id) => {
+                let is_hashed =
+                    self.plan.subplans.get(id).is_some_and(|own| matches!(own.kind, SubplanKind::Hashed(_)));
+                format!("({}{})", if is_hashed { "hashed " } else { "" }, self.subplan_name(id))
+            }
+            _ => as_column(expr).map(|id| self.column_within(id, scanned, expansions)).unwrap_or_default(),
+        };
+        ExprPrinter { runtime: self.runtime, reference: &reference }.text(expr)
+    }
+
+    fn column_within(&self, id: ColumnId, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
+        let definition =
+            self.definitions.get(&id).filter(|_| expansions.replace(expansions.get() + 1) < MAX_EXPANSIONS);
+        let column = match (definition, self.plan.columns.get(id.index())) {
+            (Some(Definition::Expr(expr)), _) => return self.expr_within(expr, scanned, expansions),
+            (Some(Definition::Copy(from)), _) => return self.column_within(*from, scanned, expansions),
+            (None, Some(column)) if !column.name.is_empty() => column,
+            _ => return "?column?".to_owned(),
+        };
+        let is_qualified = match scanned {
+            Some(own) => self.is_verbose || own != column.relation,
+            None => self.is_qualified,
+        };
+        match is_qualified && !column.relation.is_empty() {
+            true => format!("{}.{}", quoted(&column.relation), quoted(&column.name)),
+            false => quoted(&column.name),
+        }
+    }
+
+    pub fn expr(&self, expr: &Expr) -> String {
+        self.expr_within(expr, None, &Cell::new(0))
+    }
+
+    pub fn columns(&self, columns: impl IntoIterator<Item = ColumnId>) -> Vec<String> {
+        columns.into_iter().map(|id| self.column_within(id, None, &Cell::new(0))).collect()
+    }
+
+    /// Conditions as one AND.
+    pub fn conjunction<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>, scanned: Option<&str>) -> Property {
+        and(conditions.into_iter().map(|condition| self.expr_within(condition, scanned, &Cell::new(0))).collect())
+    }
+
+    pub fn conditions(&self, conditions: &[Scalar], scanned: Option<&str>) -> Property {
+        self.conjunction(conditions.iter().map(Scalar::expr), scanned)
+    }
+
+    pub fn join_keys(&self, keys: &[JoinKey]) -> Property {
+        and(keys
+            .iter()
+            .map(|key| format!("({} = {})", self.expr(key.outer.expr()), self.expr(key.inner.expr())))
+            .collect())
+    }
+
+    /// Keys without their directions.
+    pub fn group_keys(&self, keys: &[SortKey]) -> Property {
+        Property::List(self.columns(keys.iter().map(|key| key.column)))
+    }
+
+    pub fn sort_keys(&self, keys: &[SortKey]) -> Property {
+        let with_order = |(text, key): (String, &SortKey)| match (key.order.descending, key.order.nulls_first) {
+            (false, false) => text,
+            (false, true) => text + " NULLS FIRST",
+            (true, false) => text + " DESC NULLS LAST",
+            (true, true) => text + " DESC",
+        };
+        Property::List(self.columns(keys.iter().map(|key| key.column)).into_iter().zip(keys).map(with_order).collect())
+    }
+}
+
+fn and(parts: Vec<String>) -> Property {
+    Property::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
+}

@@ -1,0 +1,175 @@
+//! EXPLAIN (manual, 14.1), with PostgreSQL's node names and keys where they apply. A cost is a time in microseconds.
+//!
+//! ```text
+//!   Plan ─► tree, nodes, scans ─► ExplainNode ─► text ─────────► lines
+//!                                             └► structured ───► JSON, YAML, XML
+//! ```
+
+mod expression;
+mod nodes;
+mod scans;
+mod structured;
+mod text;
+mod tree;
+
+use std::time::Duration;
+
+pub use tree::PlanExplainer;
+
+use crate::plan::{Estimate, Instrumentation};
+
+/// The option FORMAT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// One row for each line.
+    Text,
+    /// One row of type `json`.
+    Json,
+    /// One row of type `text`.
+    Yaml,
+    /// One row of type `xml`.
+    Xml,
+}
+
+/// The options of EXPLAIN.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The statement runs, and the nodes show what they did.
+    pub analyze: bool,
+    /// The nodes show their output, and names are qualified.
+    pub verbose: bool,
+    /// The nodes show their estimates, and scans their regions.
+    pub costs: bool,
+    /// The nodes show their times.
+    pub timing: bool,
+    /// The times of planning and execution follow.
+    pub summary: bool,
+    /// The form of the result.
+    pub format: Format,
+}
+
+/// The value of one key.
+#[derive(Clone, Debug)]
+pub enum Property {
+    /// A string.
+    Text(String),
+    /// A number, with its count of decimal places.
+    Number(f64, usize),
+    /// A truth value.
+    Bool(bool),
+    /// Shown in milliseconds.
+    Time(Duration),
+    /// Strings that FORMAT TEXT puts on one line.
+    List(Vec<String>),
+    /// Strings that FORMAT TEXT shows as lines, without the key.
+    Lines(Vec<String>),
+}
+
+/// Keys with their values, in the order in which they are shown.
+pub type Properties = Vec<(&'static str, Property)>;
+
+/// One node as EXPLAIN shows it.
+#[derive(Clone, Debug, Default)]
+pub struct ExplainNode {
+    /// Its first line in FORMAT TEXT.
+    pub title: String,
+    /// What the title says, for the other formats. "Node Type" comes first.
+    pub identity: Properties,
+    /// The name of the subplan or WITH query whose top it is.
+    pub subplan_name: Option<String>,
+    /// `None` for a node that the planner has not costed.
+    pub estimate: Option<Estimate>,
+    /// `None` for a node that was not measured.
+    pub actual: Option<Instrumentation>,
+    /// What all formats show.
+    pub properties: Properties,
+    /// Each with its "Parent Relationship".
+    pub children: Vec<(&'static str, ExplainNode)>,
+}
+
+/// The plan of one query, and what follows it.
+#[derive(Clone, Debug)]
+pub struct ExplainQuery {
+    /// The top node.
+    pub plan: ExplainNode,
+    /// Figures of the whole query.
+    pub summary: Properties,
+}
+
+impl From<&str> for Property {
+    fn from(text: &str) -> Self {
+        Property::Text(text.to_owned())
+    }
+}
+
+impl From<usize> for Property {
+    fn from(count: usize) -> Self {
+        Property::Number(count as f64, 0)
+    }
+}
+
+impl Property {
+    /// Without quotes and unit.
+    fn plain(&self) -> String {
+        match self {
+            Property::Text(text) => text.clone(),
+            Property::Number(number, places) => format!("{number:.places$}"),
+            Property::Bool(truth) => truth.to_string(),
+            Property::Time(time) => format!("{:.3}", time.as_secs_f64() * 1000.0),
+            Property::List(items) | Property::Lines(items) => items.join(", "),
+        }
+    }
+}
+
+impl ExplainNode {
+    /// A node whose title is its type.
+    pub fn new(node_type: &str) -> Self {
+        ExplainNode { title: node_type.to_owned(), identity: vec![("Node Type", node_type.into())], ..Self::default() }
+    }
+
+    /// With another title, whose further words the other formats show under a key.
+    pub fn titled(mut self, title: String, key: &'static str, value: &str) -> Self {
+        self.identity.push((key, value.into()));
+        ExplainNode { title, ..self }
+    }
+
+    /// Adds the counts of requests to stores, if there were any.
+    pub fn add_round_trips(&mut self, trips: &kv::RoundTrips) {
+        if trips.requests() > 0 {
+            self.properties.extend([("Round Trips", trips.requests().into()), ("Regions", trips.regions().into())]);
+        }
+    }
+
+    /// With a property, unless that is empty.
+    fn with(mut self, key: &'static str, value: Property) -> Self {
+        self.properties.extend((!value.plain().is_empty()).then_some((key, value)));
+        self
+    }
+
+    /// Its estimates and measurements. Those of several runs are averages.
+    fn figures(&self, options: Options) -> Properties {
+        let mut all = Vec::new();
+        if let Some(Estimate { rows, width, startup, total }) = self.estimate.filter(|_| options.costs) {
+            all.extend([("Startup Cost", Property::Number(startup, 2)), ("Total Cost", Property::Number(total, 2))]);
+            all.extend([("Plan Rows", Property::Number(rows, 0)), ("Plan Width", Property::Number(width, 0))]);
+        }
+        if let Some(actual) = self.actual.as_ref().filter(|_| options.analyze) {
+            let loops = actual.loops.max(1) as f64;
+            if options.timing {
+                all.push(("Actual Startup Time", Property::Time(actual.startup.div_f64(loops))));
+                all.push(("Actual Total Time", Property::Time(actual.total.div_f64(loops))));
+            }
+            all.push(("Actual Rows", Property::Number(actual.rows as f64 / loops, 0)));
+            all.push(("Actual Loops", Property::Number(actual.loops as f64, 0)));
+        }
+        all
+    }
+}
+
+/// The rows of EXPLAIN's result. Rules may have made any number of queries of a statement.
+pub fn render(queries: &[ExplainQuery], options: Options) -> Vec<String> {
+    match options.format {
+        Format::Text => text::lines(queries, options),
+        _ => vec![structured::document(queries, options)],
+    }
+}

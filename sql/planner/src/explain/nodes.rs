@@ -1,0 +1,135 @@
+//! The title and the properties of each kind of node.
+
+use pg::{plan_text::function_name, tree::ExprKind};
+
+use super::{
+    ExplainNode, Property,
+    scans::on,
+    tree::{TreeBuilder, filter_key},
+};
+use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict};
+
+impl TreeBuilder<'_> {
+    /// A node without its inputs and figures.
+    pub(super) fn describe(&self, node: &Node) -> ExplainNode {
+        let (new, writer) = (ExplainNode::new, &self.writer);
+        match &*node.kind {
+            NodeKind::Scan(scan) => self.scan(scan),
+            NodeKind::SystemScan(scan) => self.system_scan(scan),
+            NodeKind::Values(values) => match values.rows.len() {
+                0 => new("Result").with("One-Time Filter", "false".into()),
+                1 => new("Result"),
+                _ => new("Values Scan").titled("Values Scan on \"*VALUES*\"".to_owned(), "Alias", "*VALUES*"),
+            },
+            NodeKind::FunctionScan(scan) => self.function_scan(scan),
+            NodeKind::CteScan(scan) => {
+                on(new("CTE Scan"), "CTE Name", None, &self.input.plan.ctes[scan.cte].name, &scan.alias)
+            }
+            NodeKind::WorkTableScan(scan) => on(new("WorkTable Scan"), "CTE Name", None, &scan.alias, &scan.alias),
+            NodeKind::TransitionScan(scan) => {
+                on(new("Named Tuplestore Scan"), "Tuplestore Name", None, &scan.name, &scan.name)
+            }
+            NodeKind::Filter(filter) => {
+                new("Result").with(filter_key(filter), writer.conditions(&filter.conditions, None))
+            }
+            NodeKind::Project(_) => new("Result"),
+            NodeKind::Columnar(_) => new("Columnar"),
+            NodeKind::ProjectSet(_) => new("ProjectSet"),
+            NodeKind::Limit(_) => new("Limit"),
+            NodeKind::Sort(sort) => new(if sort.presorted > 0 { "Incremental Sort" } else { "Sort" })
+                .with("Sort Key", writer.sort_keys(&sort.keys))
+                .with("Presorted Key", writer.group_keys(&sort.keys[..sort.presorted])),
+            NodeKind::Distinct(distinct) if distinct.is_sorted => new("Unique"),
+            NodeKind::Distinct(distinct) => {
+                grouping("HashAggregate", "Hashed").with("Group Key", writer.group_keys(&distinct.keys))
+            }
+            NodeKind::Aggregate(aggregate) => self.aggregate(aggregate),
+            NodeKind::Window(_) => new("WindowAgg"),
+            NodeKind::NestedLoop(own) => {
+                let shown =
+                    join("Nested Loop", own.join_type).with("Join Filter", writer.conditions(&own.conditions, None));
+                if own.is_batched { shown.with("Batched Lookups", Property::Bool(true)) } else { shown }
+            }
+            NodeKind::HashJoin(own) => join("Hash Join", own.join_type)
+                .with("Hash Cond", writer.join_keys(&own.keys))
+                .with("Join Filter", writer.conditions(&own.conditions, None)),
+            NodeKind::Materialize(_) => new("Materialize"),
+            NodeKind::Memoize(own) => new("Memoize")
+                .with("Cache Key", Property::Text(writer.columns(own.input.outer_columns.clone()).join(", "))),
+            NodeKind::Append(append) => self.append(append),
+            NodeKind::SetOp(set) => {
+                let command =
+                    [if set.intersects { "Intersect" } else { "Except" }, if set.all { " All" } else { "" }].concat();
+                let mut shown = new("SetOp").titled(format!("HashSetOp {command}"), "Strategy", "Hashed");
+                shown.identity.push(("Command", Property::Text(command)));
+                shown
+            }
+            NodeKind::RecursiveUnion(_) => new("Recursive Union"),
+            NodeKind::LockRows(_) => new("LockRows"),
+            NodeKind::ModifyTable(modify) => self.modify_table(modify),
+        }
+    }
+
+    fn function_scan(&self, scan: &FunctionScan) -> ExplainNode {
+        let name = match &scan.calls[..] {
+            [(only, _)] if let ExprKind::Func(call) = &only.expr().kind => function_name(call.oid),
+            _ => &scan.alias,
+        };
+        let calls =
+            scan.calls.iter().filter(|_| self.input.options.verbose).map(|(call, _)| self.writer.expr(call.expr()));
+        on(ExplainNode::new("Function Scan"), "Function Name", None, name, &scan.alias)
+            .with("Function Call", Property::Text(Vec::from_iter(calls).join(", ")))
+    }
+
+    fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
+        let shown = match aggregate.is_sorted {
+            _ if aggregate.keys.is_empty() => grouping("Aggregate", "Plain"),
+            true => grouping("GroupAggregate", "Sorted"),
+            false => grouping("HashAggregate", "Hashed"),
+        };
+        let sets = aggregate.grouping_sets.iter().flat_map(|all| &all.sets);
+        let sets = sets.map(|set| {
+            format!("({})", self.writer.columns(set.iter().map(|at| aggregate.keys[*at].column)).join(", "))
+        });
+        shown
+            .with("Group Key", self.writer.group_keys(&aggregate.keys))
+            .with("Key Sets", Property::List(sets.collect()))
+    }
+
+    fn append(&self, append: &Append) -> ExplainNode {
+        let values =
+            append.pruning.iter().flat_map(|pruning| pruning.scalars()).map(|value| self.writer.expr(value.expr()));
+        ExplainNode::new(if append.merge_keys.is_empty() { "Append" } else { "Merge Append" })
+            .with("Sort Key", self.writer.sort_keys(&append.merge_keys))
+            .with("Pruned By", Property::List(values.collect()))
+    }
+
+    fn modify_table(&self, modify: &ModifyTable) -> ExplainNode {
+        let (operation, relation) = (format!("{:?}", modify.kind), &modify.relation);
+        let shown = ExplainNode::new("ModifyTable").titled(operation.clone(), "Operation", &operation);
+        let shown = self.on_relation(shown, &relation.schema, &relation.name, &relation.alias);
+        let (resolution, condition) = match &modify.on_conflict {
+            None => return shown,
+            Some(OnConflict::Nothing) => ("NOTHING", &[][..]),
+            Some(OnConflict::Update { condition, .. }) => ("UPDATE", condition.as_slice()),
+        };
+        shown
+            .with("Conflict Resolution", resolution.into())
+            .with("Conflict Arbiter Indexes", Property::List(relation.arbiters.clone().unwrap_or_default()))
+            .with("Conflict Filter", self.writer.conditions(condition, Some("")))
+    }
+}
+
+fn grouping(title: &str, strategy: &str) -> ExplainNode {
+    let mut shown = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
+    shown.identity.push(("Partial Mode", "Simple".into()));
+    shown
+}
+
+fn join(node_type: &str, join_type: JoinType) -> ExplainNode {
+    let title = match join_type {
+        JoinType::Inner => node_type.to_owned(),
+        other => format!("{} {other:?} Join", node_type.trim_end_matches(" Join")),
+    };
+    ExplainNode::new(node_type).titled(title, "Join Type", &format!("{join_type:?}"))
+}

@@ -1,0 +1,144 @@
+//! The nodes that read tables.
+
+use catalog::descriptor::ROW_ID_COLUMN;
+use pg::{eval::RowEnvironment, plan_text::function_name, quoted, tree::ExprKind};
+
+use super::{ExplainNode, Property, tree::TreeBuilder};
+use crate::plan::{
+    Access, ColumnarOperator, ColumnarScan, IndexBounds, IndexScan, Instrumentation, KeySet, Node, Scalar, Scan,
+    SystemRelation, SystemScan,
+};
+
+/// Adds what a node reads or writes. `key` says which kind of object that is.
+pub(super) fn on(
+    mut node: ExplainNode,
+    key: &'static str,
+    schema: Option<&str>,
+    name: &str,
+    alias: &str,
+) -> ExplainNode {
+    node.title += &format!(" on {}{}", schema.map(|schema| quoted(schema) + ".").unwrap_or_default(), quoted(name));
+    if alias != name && !alias.is_empty() {
+        node.title += &format!(" {}", quoted(alias));
+    }
+    node.identity.push((key, name.into()));
+    node.identity.extend(schema.map(|schema| ("Schema", schema.into())));
+    node.identity.push(("Alias", if alias.is_empty() { name } else { alias }.into()));
+    node
+}
+
+fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
+    let name = bounds.index.as_ref().map(|index| &index.descriptor.name).or(scan.table.primary_key.as_ref());
+    name.map_or(ROW_ID_COLUMN, String::as_str)
+}
+
+impl TreeBuilder<'_> {
+    pub(super) fn on_relation(&self, node: ExplainNode, schema: &str, name: &str, alias: &str) -> ExplainNode {
+        on(node, "Relation Name", self.input.options.verbose.then_some(schema), name, alias)
+    }
+
+    pub(super) fn scan(&self, scan: &Scan) -> ExplainNode {
+        let (shown, regions) = match &scan.access {
+            Access::Index(index) => (self.index_scan(scan, index), self.regions(&index.bounds)),
+            Access::KeySet(set) => {
+                let children = vec![("Outer", self.key_set(scan, set))];
+                (ExplainNode { children, ..ExplainNode::new("Bitmap Heap Scan") }, Vec::new())
+            }
+        };
+        self.on_relation(shown, &scan.table.schema, &scan.table.name, &scan.alias)
+            .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
+            .with("Placement", Property::Lines(regions))
+    }
+
+    fn index_scan(&self, scan: &Scan, IndexScan { bounds, is_backward, is_index_only }: &IndexScan) -> ExplainNode {
+        if let Some(sample) = &scan.sample {
+            let seed = sample.seed.as_ref().map(|seed| format!(" REPEATABLE ({})", self.writer.expr(seed.expr())));
+            let (method, share) = (function_name(sample.handler), self.writer.expr(sample.percentage.expr()));
+            let sampling = format!("{method} ({share}){}", seed.unwrap_or_default());
+            return ExplainNode::new("Sample Scan").with("Sampling", Property::Text(sampling));
+        } else if bounds.index.is_none() && bounds.is_unbounded() && !is_backward {
+            return ExplainNode::new("Seq Scan");
+        }
+        let (kind, name) = (if *is_index_only { "Index Only Scan" } else { "Index Scan" }, index_name(scan, bounds));
+        let title = format!("{kind}{} using {}", if *is_backward { " Backward" } else { "" }, quoted(name));
+        let mut shown =
+            ExplainNode::new(kind).titled(title, "Scan Direction", if *is_backward { "Backward" } else { "Forward" });
+        shown.identity.push(("Index Name", name.into()));
+        shown.with("Index Cond", self.writer.conjunction(&bounds.conditions, Some(&scan.alias)))
+    }
+
+    /// The regions that a scan will ask, where its bounds are known without running anything.
+    fn regions(&self, bounds: &IndexBounds) -> Vec<String> {
+        let input = self.input;
+        let is_known = |value: &Scalar| match value.expr().kind {
+            ExprKind::Param(number) => number <= input.parameters.len(),
+            _ => value.expr().as_const().is_some(),
+        };
+        if input.options.analyze || !input.options.costs || !bounds.scalars().into_iter().all(is_known) {
+            return Vec::new();
+        }
+        let spans = bounds.spans(&mut RowEnvironment::new(&[], input.parameters, input.runtime));
+        input.runtime.activate();
+        spans.map(|spans| (input.regions)(&spans.into_ranges())).unwrap_or_default()
+    }
+
+    fn key_set(&self, scan: &Scan, set: &KeySet) -> ExplainNode {
+        let (name, conditions) = match set {
+            KeySet::Index(bounds) => (index_name(scan, bounds), &bounds.conditions[..]),
+            KeySet::Terms(search) => (search.index.descriptor.name.as_str(), std::slice::from_ref(&search.condition)),
+            KeySet::Ctid(value) => {
+                let condition = format!("(ctid = {})", self.writer.expr(value.expr()));
+                return ExplainNode::new("Tid Scan").with("TID Cond", Property::Text(condition));
+            }
+            KeySet::And(parts) | KeySet::Or(parts) => {
+                let children = parts.iter().map(|part| ("Member", self.key_set(scan, part))).collect();
+                let kind = if matches!(set, KeySet::And(_)) { "BitmapAnd" } else { "BitmapOr" };
+                return ExplainNode { children, ..ExplainNode::new(kind) };
+            }
+        };
+        ExplainNode::new("Bitmap Index Scan")
+            .titled(format!("Bitmap Index Scan on {}", quoted(name)), "Index Name", name)
+            .with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
+    }
+
+    pub(super) fn system_scan(&self, scan: &SystemScan) -> ExplainNode {
+        let (schema, name) = match &scan.relation {
+            SystemRelation::Table { schema, name, .. } => (schema, name),
+            SystemRelation::Sequence(sequence) => (&sequence.schema, &sequence.name),
+        };
+        self.on_relation(ExplainNode::new("System Scan"), schema, name, &scan.alias)
+            .with("Lookup Column", scan.key.as_ref().map_or("", |key| &key.column).into())
+            .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
+    }
+
+    /// The row plan is shown if it has run, or if the engine has no operators to show.
+    pub(super) fn columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
+        let (mut shown, measured) = (self.describe(node), self.input.instrumentation);
+        let operators = measured.get(node.id).and_then(|own| own.columnar.as_ref());
+        shown.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
+        if operators.is_none() || measured.get(scan.row_plan.id).is_some_and(|own| own.loops > 0) {
+            let subplan_name = Some("Row Plan".to_owned());
+            shown
+                .children
+                .push(("SubPlan", ExplainNode { subplan_name, ..self.node(&scan.row_plan, &scan.row_plan.output) }));
+        }
+        shown
+    }
+
+    fn columnar_operator(&self, operator: &ColumnarOperator) -> ExplainNode {
+        let ColumnarOperator { name, detail, .. } = operator;
+        let mut shown = ExplainNode::new(name);
+        if !detail.is_empty() {
+            shown = shown.titled(format!("{name}: {detail}"), "Detail", detail);
+        }
+        let total = operator.time.unwrap_or_default();
+        shown.actual =
+            operator.rows.map(|rows| Instrumentation { loops: 1, rows: rows as u64, total, ..Default::default() });
+        let estimated_rows = operator.estimated_rows.filter(|_| self.input.options.costs);
+        shown.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
+        shown.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
+        operator.trips.iter().for_each(|trips| shown.add_round_trips(trips));
+        shown.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
+        shown
+    }
+}

@@ -1,0 +1,98 @@
+//! FORMAT JSON, YAML and XML, laid out as PostgreSQL does.
+
+use super::{ExplainNode, ExplainQuery, Format, Options, Properties, Property};
+
+enum Element {
+    Leaf(Property),
+    Object(Vec<(&'static str, Element)>),
+    /// With the XML tag of its items.
+    Array(&'static str, Vec<Element>),
+}
+
+pub(super) fn document(queries: &[ExplainQuery], options: Options) -> String {
+    let query = |query: &ExplainQuery| {
+        let plan = ("Plan", node(&query.plan, None, options));
+        Element::Object([plan].into_iter().chain(leaves(query.summary.clone())).collect())
+    };
+    let all = Element::Array("Query", queries.iter().map(query).collect());
+    match options.format {
+        Format::Xml => {
+            format!("<explain xmlns=\"http://www.postgresql.org/2009/explain\">{}</explain>", xml(&all, "\n"))
+        }
+        Format::Yaml => yaml(&all, "\n").trim_start().to_owned(),
+        _ => json(&all, "\n"),
+    }
+}
+
+fn leaves(properties: Properties) -> impl Iterator<Item = (&'static str, Element)> {
+    properties.into_iter().map(|(key, value)| (key, Element::Leaf(value)))
+}
+
+fn node(own: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {
+    let mut properties = Properties::from_iter(own.identity.first().cloned());
+    properties.extend(relationship.map(|name| ("Parent Relationship", name.into())));
+    properties.extend(own.subplan_name.as_deref().map(|name| ("Subplan Name", name.into())));
+    properties.extend([("Parallel Aware", Property::Bool(false)), ("Async Capable", Property::Bool(false))]);
+    properties.extend(own.identity.iter().skip(1).cloned().chain(own.figures(options)).chain(own.properties.clone()));
+    let children =
+        Vec::from_iter(own.children.iter().map(|(relationship, child)| node(child, Some(relationship), options)));
+    let plans = (!children.is_empty()).then_some(("Plans", Element::Array("Plan", children)));
+    Element::Object(leaves(properties).chain(plans).collect())
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// Here and below, `newline` begins a line at the element's own depth.
+fn json(element: &Element, newline: &str) -> String {
+    let inner = format!("{newline}  ");
+    match element {
+        Element::Leaf(Property::Text(text)) => quoted(text),
+        Element::Leaf(Property::List(items) | Property::Lines(items)) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(|item| quoted(item))).join(", "))
+        }
+        Element::Leaf(other) => other.plain(),
+        Element::Object(fields) => {
+            let fields =
+                Vec::from_iter(fields.iter().map(|(key, value)| format!("{inner}\"{key}\": {}", json(value, &inner))));
+            format!("{{{}{newline}}}", fields.join(","))
+        }
+        Element::Array(_, items) => {
+            let items = Vec::from_iter(items.iter().map(|item| format!("{inner}{}", json(item, &inner))));
+            format!("[{}{newline}]", items.join(","))
+        }
+    }
+}
+
+fn yaml(element: &Element, newline: &str) -> String {
+    let inner = format!("{newline}  ");
+    let parts: Vec<String> = match element {
+        Element::Leaf(Property::List(items) | Property::Lines(items)) => {
+            items.iter().map(|item| format!("{newline}- {}", quoted(item))).collect()
+        }
+        Element::Leaf(_) => return json(element, newline),
+        Element::Object(fields) => {
+            fields.iter().map(|(key, value)| format!("{newline}{key}: {}", yaml(value, &inner))).collect()
+        }
+        Element::Array(_, items) => {
+            items.iter().map(|item| format!("{newline}- {}", yaml(item, &inner).trim_start())).collect()
+        }
+    };
+    parts.concat()
+}
+
+fn xml(element: &Element, newline: &str) -> String {
+    let inner = format!("{newline}  ");
+    let tagged =
+        |key: &str, value: &Element| format!("{inner}<{0}>{1}</{0}>", key.replace(' ', "-"), xml(value, &inner));
+    let children: String = match element {
+        Element::Leaf(Property::List(items) | Property::Lines(items)) => {
+            items.iter().map(|item| tagged("Item", &Element::Leaf(item.as_str().into()))).collect()
+        }
+        Element::Leaf(other) => return other.plain().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
+        Element::Object(fields) => fields.iter().map(|(key, value)| tagged(key, value)).collect(),
+        Element::Array(tag, items) => items.iter().map(|item| tagged(tag, item)).collect(),
+    };
+    children + newline
+}

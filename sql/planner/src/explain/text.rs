@@ -1,0 +1,51 @@
+//! FORMAT TEXT.
+
+use super::{ExplainNode, ExplainQuery, Options, Properties, Property};
+
+pub(super) fn lines(queries: &[ExplainQuery], options: Options) -> Vec<String> {
+    let mut lines = Vec::from_iter(queries.is_empty().then(|| "Query rewrites to nothing".to_owned()));
+    for (at, query) in queries.iter().enumerate() {
+        lines.extend((at > 0).then(String::new));
+        add_node(&query.plan, 0, options, &mut lines);
+        add_properties(&query.summary, 0, &mut lines);
+    }
+    lines
+}
+
+fn add_node(node: &ExplainNode, mut indent: usize, options: Options, lines: &mut Vec<String>) {
+    if let Some(name) = &node.subplan_name {
+        lines.push(format!("{:indent$}{name}", ""));
+        indent += 2;
+    }
+    let arrow = if indent == 0 { "" } else { "->  " };
+    lines.push(format!("{:indent$}{arrow}{}{}", "", node.title, figures(node, options)));
+    indent += arrow.len() + 2;
+    add_properties(&node.properties, indent, lines);
+    node.children.iter().for_each(|(_, child)| add_node(child, indent, options, lines));
+}
+
+fn figures(node: &ExplainNode, options: Options) -> String {
+    let values = |options| Vec::from_iter(node.figures(options).iter().map(|(_, value)| value.plain()));
+    let estimate = match &values(Options { analyze: false, ..options })[..] {
+        [startup, total, rows, width] => format!("  (cost={startup}..{total} rows={rows} width={width})"),
+        _ => String::new(),
+    };
+    match &values(Options { costs: false, ..options })[..] {
+        [.., loops] if loops == "0" => format!("{estimate} (never executed)"),
+        [startup, total, rows, loops] => {
+            format!("{estimate} (actual time={startup}..{total} rows={rows} loops={loops})")
+        }
+        [rows, loops] => format!("{estimate} (actual rows={rows} loops={loops})"),
+        _ => estimate,
+    }
+}
+
+fn add_properties(properties: &Properties, indent: usize, lines: &mut Vec<String>) {
+    for (key, value) in properties {
+        match value {
+            Property::Lines(own) => lines.extend(own.iter().map(|line| format!("{:indent$}{line}", ""))),
+            Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.plain())),
+            _ => lines.push(format!("{:indent$}{key}: {}", "", value.plain())),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The walk over a plan. As in PostgreSQL, filters and projections are shown as parts of the nodes below them.
+
+use std::collections::BTreeSet;
+
+use pg::{
+    Runtime, Value,
+    tree::{Expr, ExprKind},
+};
+use proto::KeyRange;
+
+use super::{ExplainNode, Options, Property, expression::ExprWriter};
+use crate::plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan};
+
+/// A plan with all that EXPLAIN shows of it.
+#[derive(Clone, Copy)]
+pub struct PlanExplainer<'a> {
+    /// The plan.
+    pub plan: &'a Plan,
+    /// The statement's options.
+    pub options: Options,
+    /// Shows constants.
+    pub runtime: &'a Runtime<'a>,
+    /// The values of the parameters, as far as they are known.
+    pub parameters: &'a [Value],
+    /// By [`Node::id`]. May be empty.
+    pub instrumentation: &'a [Instrumentation],
+    /// Describes the regions that hold ascending ranges, one line each.
+    pub regions: &'a dyn Fn(&[KeyRange]) -> Vec<String>,
+}
+
+pub(super) struct TreeBuilder<'a> {
+    pub input: PlanExplainer<'a>,
+    pub writer: ExprWriter<'a>,
+    /// The subplans that are shown already.
+    shown: BTreeSet<usize>,
+}
+
+impl PlanExplainer<'_> {
+    /// The top node.
+    pub fn explain(self) -> ExplainNode {
+        self.runtime.activate();
+        let writer = ExprWriter::new(self.plan, self.runtime, self.options.verbose);
+        let mut builder = TreeBuilder { input: self, writer, shown: BTreeSet::new() };
+        let mut top = builder.node(&self.plan.root, &self.plan.output);
+        for (at, cte) in self.plan.ctes.iter().enumerate() {
+            let subplan_name = Some(format!("CTE {}", cte.name));
+            top.children.insert(at, ("InitPlan", ExplainNode { subplan_name, ..builder.node(&cte.root, &cte.output) }));
+        }
+        top
+    }
+}
+
+impl TreeBuilder<'_> {
+    pub fn node(&mut self, node: &Node, output: &[ColumnId]) -> ExplainNode {
+        let mut shown = self.without_output(node);
+        if self.input.options.verbose && !output.is_empty() {
+            shown.properties.insert(0, ("Output", Property::List(self.writer.columns(output.iter().copied()))));
+        }
+        shown
+    }
+
+    fn without_output(&mut self, node: &Node) -> ExplainNode {
+        let mut shown = match &*node.kind {
+            NodeKind::Project(project) => self.without_output(&project.input),
+            NodeKind::Filter(filter) if let Some(shown) = self.with_filter(filter) => shown,
+            NodeKind::Columnar(scan) => self.columnar(node, scan),
+            _ => {
+                let mut shown = self.describe(node);
+                shown.children.extend(self.inputs(node));
+                shown
+            }
+        };
+        (shown.estimate, shown.actual) = (Some(node.estimate), self.input.instrumentation.get(node.id).cloned());
+        if let Some(actual) = self.input.instrumentation.get(node.id) {
+            let is_join = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_));
+            let key = if is_join { "Rows Removed by Join Filter" } else { "Rows Removed by Filter" };
+            let removed = Property::Number(actual.removed_rows as f64 / actual.loops.max(1) as f64, 0);
+            shown.properties.extend((actual.removed_rows > 0).then_some((key, removed)));
+            shown.properties.extend(actual.has_spilled.then_some(("Spilled to Disk", Property::Bool(true))));
+            shown.add_round_trips(&actual.round_trips);
+        }
+        node.exprs().into_iter().for_each(|expr| self.add_subplans(expr, &mut shown));
+        shown
+    }
+
+    /// The input of a filter, where PostgreSQL's node of that kind tests conditions itself.
+    fn with_filter(&mut self, filter: &Filter) -> Option<ExplainNode> {
+        let scanned = match &*filter.input.kind {
+            NodeKind::Values(values) if filter.is_one_time && values.columns.is_empty() => None,
+            _ if filter.is_one_time => return None,
+            NodeKind::FunctionScan(scan) => Some(scan.alias.as_str()),
+            NodeKind::CteScan(scan) => Some(scan.alias.as_str()),
+            NodeKind::WorkTableScan(scan) => Some(scan.alias.as_str()),
+            NodeKind::Values(_) | NodeKind::TransitionScan(_) | NodeKind::Aggregate(_) => None,
+            NodeKind::NestedLoop(_) | NodeKind::HashJoin(_) => None,
+            _ => return None,
+        };
+        Some(
+            self.without_output(&filter.input)
+                .with(filter_key(filter), self.writer.conditions(&filter.conditions, scanned)),
+        )
+    }
+
+    fn inputs(&mut self, node: &Node) -> Vec<(&'static str, ExplainNode)> {
+        let mut all = Vec::new();
+        for (at, input) in node.inputs().into_iter().enumerate() {
+            let shown = self.node(input, &input.output);
+            all.push(match &*node.kind {
+                NodeKind::Append(_) => ("Member", shown),
+                _ if at == 0 => ("Outer", shown),
+                NodeKind::HashJoin(_) => ("Inner", hash(shown)),
+                _ => ("Inner", shown),
+            });
+        }
+        all
+    }
+
+    /// Shows each subplan below the first node that reads it.
+    fn add_subplans(&mut self, expr: &Expr, parent: &mut ExplainNode) {
+        expr.children().into_iter().for_each(|child| self.add_subplans(child, parent));
+        let ExprKind::SubColumn(id) = expr.kind else { return };
+        let Some(subplan) = self.input.plan.subplans.get(id).filter(|_| self.shown.insert(id)) else { return };
+        let (kind, subplan_name) = (self.writer.subplan_kind(id), Some(self.writer.subplan_name(id)));
+        let at = parent.children.iter().take_while(|(known, _)| kind == "SubPlan" || *known == kind).count();
+        parent.children.insert(at, (kind, ExplainNode { subplan_name, ..self.node(&subplan.root, &subplan.output) }));
+        subplan.kind.scalars().into_iter().for_each(|test| self.add_subplans(test.expr(), parent));
+    }
+}
+
+pub(super) fn filter_key(filter: &Filter) -> &'static str {
+    if filter.is_one_time { "One-Time Filter" } else { "Filter" }
+}
+
+/// PostgreSQL has a node for the hash table of a join.
+fn hash(input: ExplainNode) -> ExplainNode {
+    ExplainNode {
+        estimate: input.estimate.map(|own| crate::plan::Estimate { startup: own.total, ..own }),
+        actual: input.actual.clone().map(|own| Instrumentation { startup: own.total, ..own }),
+        properties: input.properties.iter().filter(|(key, _)| *key == "Output").cloned().collect(),
+        children: vec![("Outer", input)],
+        ..ExplainNode::new("Hash")
+    }
+}

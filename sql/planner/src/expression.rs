@@ -1,0 +1,137 @@
+//! Small operations on expressions over registers, for the planning of query blocks.
+
+use std::collections::BTreeSet;
+
+use pg::{
+    Value,
+    eval::{self, ColumnId, SortOrder, SubplanId},
+    oid,
+    tree::{self, BoolOp, BoolTest, Expr, ExprKind, FuncForm},
+};
+
+use crate::predicate;
+
+/// Nested subqueries that read a column twice would double an expression at each level. The growth ends at so many nodes.
+const MAX_COPIED_NODES: usize = 500;
+
+/// A set of registers.
+pub(crate) type Columns = BTreeSet<ColumnId>;
+
+/// Registers with their expressions. An expression may read the registers before it.
+pub(crate) type Assignments = Vec<(ColumnId, Expr)>;
+
+pub(crate) fn boolean(value: bool) -> Expr {
+    Expr::new(ExprKind::Const(Value::Bool(value)), oid::BOOL)
+}
+
+pub(crate) fn is_not_null(operand: Expr) -> Expr {
+    Expr::new(ExprKind::NullTest(Box::new(operand), false), oid::BOOL)
+}
+
+/// Takes an expression out of its place, for the caller to fill.
+pub(crate) fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, boolean(true))
+}
+
+pub(crate) fn conjunction(parts: Vec<Expr>) -> Expr {
+    if parts.is_empty() { boolean(true) } else { predicate::combine(BoolOp::And, parts) }
+}
+
+/// The operands of nested ANDs.
+pub(crate) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
+    predicate::operands(BoolOp::And, condition)
+}
+
+/// The operands of nested ANDs, without the constant true.
+pub(crate) fn into_conjuncts(condition: Expr) -> Vec<Expr> {
+    match condition.kind {
+        ExprKind::Bool(BoolOp::And, parts) => parts.into_iter().flat_map(into_conjuncts).collect(),
+        ExprKind::Const(Value::Bool(true)) => Vec::new(),
+        _ => vec![condition],
+    }
+}
+
+/// Visits the parts of an expression from the top, up to the first error. Where `visit` returns true, it goes no deeper.
+pub(crate) fn try_walk<E>(expr: &mut Expr, mut visit: impl FnMut(&mut Expr) -> Result<bool, E>) -> Result<(), E> {
+    let mut failure = None;
+    expr.each_mut(0, &mut |part, _| {
+        failure.is_some() || visit(part).map_err(|error| failure = Some(error)).unwrap_or(true)
+    });
+    failure.map_or(Ok(()), Err)
+}
+
+/// Replaces assigned registers by their expressions. Subplans go on reading the registers.
+pub(crate) fn substitute(expr: &mut Expr, assignments: &[(ColumnId, Expr)]) {
+    if assignments.is_empty() {
+        return;
+    }
+    expr.each_mut(0, &mut |part, _| {
+        let Some(column) = eval::as_column(part) else { return false };
+        if let Some(at) = assignments.iter().position(|(assigned, _)| *assigned == column) {
+            *part = assignments[at].1.clone();
+            substitute(part, &assignments[..at]);
+        }
+        true
+    });
+}
+
+pub(crate) fn node_count(expr: &Expr) -> usize {
+    1 + expr.children().into_iter().map(node_count).sum::<usize>()
+}
+
+/// The expression is small enough to be copied to each reader of its register.
+pub(crate) fn may_copy(expr: &Expr) -> bool {
+    node_count(expr) <= MAX_COPIED_NODES
+}
+
+pub(crate) fn as_subplan(expr: &Expr) -> Option<SubplanId> {
+    if let ExprKind::SubColumn(number) = expr.kind { Some(SubplanId(number as u32)) } else { None }
+}
+
+pub(crate) fn has_subplan(expr: &Expr) -> bool {
+    expr.find(0, &mut |part, _| as_subplan(part)).is_some()
+}
+
+pub(crate) fn returns_set(expr: &Expr) -> bool {
+    expr.first_set_call().is_some()
+}
+
+/// The sides of an equality whose operands can be hashed, and their common encoding.
+pub(crate) fn as_equality(condition: &Expr) -> Option<(&Expr, &Expr, SortOrder)> {
+    let ExprKind::Func(call) = &condition.kind else { return None };
+    let ([left, right], FuncForm::Operator(_)) = (&call.args[..], call.form) else { return None };
+    Some((left, right, SortOrder::for_equality(call.oid, left.ty, right.ty)?))
+}
+
+fn is_strict(function: u32) -> bool {
+    tree::function(function).is_some_and(|known| known.strict)
+}
+
+/// The expression is NULL whenever the registers that `is_null` names are.
+pub(crate) fn propagates_null(expr: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
+    let propagates = |operand: &Expr| propagates_null(operand, is_null);
+    match &expr.kind {
+        ExprKind::Func(call) => !call.retset && is_strict(call.oid) && call.args.iter().any(propagates),
+        ExprKind::Relabel(operand, _) | ExprKind::CoerceViaIo(operand, _) | ExprKind::FieldSelect(operand, _) => {
+            propagates(operand)
+        }
+        ExprKind::Bool(_, operands) => operands.iter().all(propagates),
+        _ => eval::as_column(expr).is_some_and(is_null),
+    }
+}
+
+/// The condition is false or NULL whenever the registers that `is_null` names are NULL.
+pub(crate) fn rejects_null(condition: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
+    match &condition.kind {
+        ExprKind::Bool(BoolOp::And, parts) => parts.iter().any(|part| rejects_null(part, is_null)),
+        ExprKind::Bool(BoolOp::Or, parts) => parts.iter().all(|part| rejects_null(part, is_null)),
+        ExprKind::NullTest(operand, false)
+        | ExprKind::BooleanTest(operand, BoolTest::IsTrue | BoolTest::IsFalse | BoolTest::IsNotUnknown) => {
+            propagates_null(operand, is_null)
+        }
+        ExprKind::ScalarArrayOp { func, any: true, args } => {
+            is_strict(*func) && args.iter().any(|operand| propagates_null(operand, is_null))
+        }
+        _ => propagates_null(condition, is_null),
+    }
+}

@@ -1,0 +1,100 @@
+//! The planner's last pass: which registers pass between the nodes, and the numbers of the nodes.
+
+use pg::tree::Expr;
+
+use crate::{
+    expression::{Columns, as_subplan},
+    logical::{SubLink, Usage, no_rows},
+    plan::{Append, Branch, ColumnId, Node, NodeKind, Plan, Subplan, SubplanKind},
+    state::PlannerState,
+};
+
+/// Completes the plan of a statement. Its subplans and WITH queries have had [`resolve_columns`] already.
+pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: output }: Branch) -> Plan {
+    resolve_columns(&state, &mut root, &output);
+    let PlannerState { columns, sublinks, mut ctes, .. } = state;
+    let subplans = sublinks.iter().map(|_| unused_subplan()).collect();
+    let mut numbering = Numbering { sublinks, subplans, node_count: 0 };
+    numbering.visit(&mut root);
+    ctes.iter_mut().for_each(|cte| numbering.visit(&mut cte.root));
+    Plan { root, output, columns, subplans: numbering.subplans, ctes, node_count: numbering.node_count }
+}
+
+/// Holds the place of a subquery that no expression of the plan runs.
+fn unused_subplan() -> Subplan {
+    let (output, outer_columns) = Default::default();
+    Subplan { kind: SubplanKind::Exists, root: no_rows(Vec::new()), output, outer_columns, reruns: false }
+}
+
+struct Numbering {
+    /// Each moves to `subplans` when the first expression that runs it is met.
+    sublinks: Vec<SubLink>,
+    subplans: Vec<Subplan>,
+    node_count: usize,
+}
+
+impl Numbering {
+    fn visit(&mut self, node: &mut Node) {
+        node.id = self.node_count;
+        self.node_count += 1;
+        node.exprs().into_iter().for_each(|expr| self.visit_expr(expr));
+        node.inputs_mut().into_iter().for_each(|input| self.visit(input));
+    }
+
+    fn visit_expr(&mut self, expr: &Expr) {
+        let mut found = Vec::new();
+        expr.find(0, &mut |part, _| {
+            found.extend(as_subplan(part).map(|id| id.index()));
+            None::<()>
+        });
+        for at in found {
+            if let SubLink::Planned { mut plan, .. } = std::mem::replace(&mut self.sublinks[at], SubLink::Taken) {
+                plan.kind.scalars().into_iter().for_each(|test| self.visit_expr(test.expr()));
+                self.visit(&mut plan.root);
+                self.subplans[at] = plan;
+            }
+        }
+    }
+}
+
+/// Sets `output`, `outer_columns` and `is_repeatable` in a tree whose reader takes `output`. Scans lose their unread columns.
+pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[ColumnId]) {
+    resolve(state, root, &output.iter().copied().collect());
+}
+
+fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
+    let mut usage = Usage::new(&state.estimator);
+    usage.exprs(node.exprs());
+    let is_read = |column: &ColumnId| needed.contains(column) || usage.read.contains(column);
+    match &mut *node.kind {
+        NodeKind::Scan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
+        NodeKind::SystemScan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
+        NodeKind::Append(append) => narrow(append, needed),
+        NodeKind::CteScan(scan) => usage.read.extend(&state.ctes[scan.cte].outer_columns),
+        NodeKind::LockRows(_) | NodeKind::ModifyTable(_) => usage.is_volatile = true,
+        _ => {}
+    }
+    usage.read.extend(node.key_columns());
+    usage.assigned.extend(node.assigned_columns());
+    let mut wanted = needed | &usage.read;
+    // The inner side of a nested loop reads the outer side.
+    for input in node.inputs_mut().into_iter().rev() {
+        resolve(state, input, &wanted);
+        wanted.extend(&input.outer_columns);
+        usage.read.extend(&input.outer_columns);
+        usage.assigned.extend(&input.output);
+        usage.is_volatile |= !input.is_repeatable;
+    }
+    node.output = usage.assigned.intersection(needed).copied().collect();
+    node.outer_columns = usage.outer_columns();
+    node.is_repeatable = !usage.is_volatile;
+}
+
+fn narrow(append: &mut Append, needed: &Columns) {
+    let is_read =
+        |column: &ColumnId| needed.contains(column) || append.merge_keys.iter().any(|key| key.column == *column);
+    let kept: Vec<usize> = (0..append.columns.len()).filter(|at| is_read(&append.columns[*at])).collect();
+    for columns in append.branches.iter_mut().map(|branch| &mut branch.columns).chain([&mut append.columns]) {
+        *columns = kept.iter().map(|at| columns[*at]).collect();
+    }
+}

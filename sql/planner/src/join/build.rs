@@ -1,0 +1,130 @@
+//! Makes the nodes of the chosen joins.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use catalog::error::SqlResult;
+use pg::{eval::as_column, tree::Expr};
+
+use super::{
+    JoinHost,
+    graph::hash_equality,
+    method::{Method, hash_join},
+    relation::Relation,
+    search::{Candidate, Search, Step},
+};
+use crate::{
+    access::{Condition, Goal, Request, in_test_order},
+    cost,
+    plan::{
+        ColumnId, Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node,
+        NodeKind, Project, Scalar, SortKey,
+    },
+};
+
+/// `inner` is the side of the equality that reads the hashed input.
+fn join_key(condition: &Condition, inner: usize) -> Option<JoinKey> {
+    let (sides, order) = hash_equality(condition)?;
+    Some(JoinKey { outer: Scalar::new(sides[1 - inner].clone()), inner: Scalar::new(sides[inner].clone()), order })
+}
+
+impl Search<'_> {
+    pub(super) fn build(&self, candidate: &Candidate) -> Node {
+        let (input, inner_estimate) = (Node::clone(&candidate.inner), candidate.inner.estimate);
+        let Some((outer, step, method)) = &candidate.join else { return input };
+        let outer = self.build(outer);
+        let nested_loop = |outer, inner, pushed: &[usize], is_batched| {
+            let rest = Vec::from_iter(step.on.iter().copied().filter(|at| !pushed.contains(at)));
+            let conditions = in_test_order(&self.conditions(&rest));
+            NodeKind::NestedLoop(NestedLoop { join_type: step.join_type, outer, inner, conditions, is_batched })
+        };
+        let kind = match method {
+            Method::Loop { pushed, is_batched, is_memoized: false } => nested_loop(outer, input, pushed, *is_batched),
+            Method::Loop { pushed, is_batched, .. } => {
+                nested_loop(outer, Node::new(NodeKind::Memoize(Memoize { input }), inner_estimate), pushed, *is_batched)
+            }
+            Method::Materialize => {
+                nested_loop(outer, Node::new(NodeKind::Materialize(Materialize { input }), inner_estimate), &[], false)
+            }
+            Method::HashInner => self.hash_join(step, outer, input, false),
+            Method::HashOuter => self.hash_join(step, input, outer, true),
+        };
+        let input = Node::new(kind, candidate.estimate);
+        if step.after.is_empty() {
+            return input;
+        }
+        let conditions = in_test_order(&self.conditions(&step.after));
+        Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: false }), candidate.estimate)
+    }
+
+    /// `is_swapped`: the step's item is `outer`.
+    fn hash_join(&self, step: &Step, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
+        let (mut keys, mut rest) = (Vec::new(), Vec::new());
+        for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
+            match clause.side_of(step.item).and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped)))
+            {
+                Some(key) => keys.push(key),
+                None => rest.push(Rc::clone(&clause.condition)),
+            }
+        }
+        let join_type = if is_swapped && step.join_type == JoinType::Left { JoinType::Right } else { step.join_type };
+        NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: in_test_order(&rest) })
+    }
+
+    /// The right side of a semi join with one row for each key. All its clauses are hashable equalities.
+    pub(super) fn distinct(&mut self, item: usize) -> Node {
+        let (mut input, clauses) = (Node::clone(&self.bases[item].plans[0].0), &self.graph.vertices[item].clauses);
+        if self.is_unique(item, clauses) {
+            return input;
+        }
+        let (mut keys, mut columns, mut read) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let clauses = clauses.iter().map(|at| &self.graph.clauses[*at]);
+        for JoinKey { inner, order, .. } in clauses.filter_map(|own| join_key(&own.condition, own.side_of(item)?)) {
+            read.extend(self.host.estimator().columns(inner.expr()));
+            let column = as_column(inner.expr()).unwrap_or_else(|| {
+                let column = self.host.new_column(inner.expr().ty);
+                columns.push((column, inner));
+                column
+            });
+            keys.push(SortKey { column, order });
+        }
+        let estimate = input.estimate;
+        if !columns.is_empty() {
+            input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
+        }
+        let rows = self.host.estimator().combinations(read, estimate.rows).min(estimate.rows);
+        Node::new(
+            NodeKind::Distinct(Distinct { input, keys, is_sorted: false }),
+            cost::per_row(estimate, cost::HASH_BUILD, rows),
+        )
+    }
+}
+
+/// A full join commutes with no other, and is always hashed.
+pub(super) fn full_join(
+    host: &mut dyn JoinHost,
+    sides: &mut [Relation; 2],
+    on: &[Rc<Condition>],
+    needed: &BTreeSet<ColumnId>,
+) -> SqlResult<Node> {
+    let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
+    let request = Request { conditions: &[], needed: &needed, goal: &Goal::default() };
+    let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
+    let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
+    inputs.swap(hashed, 1);
+    let (mut keys, mut rest) = (Vec::new(), Vec::new());
+    for condition in on {
+        let reads = |expr: &Expr, side: usize| host.estimator().reads(expr, |id| sides[side].columns.contains(&id));
+        let inner = hash_equality(condition)
+            .and_then(|(exprs, _)| (0..2).find(|&at| !reads(exprs[at], 1 - hashed) && !reads(exprs[1 - at], hashed)));
+        match inner.and_then(|inner| join_key(condition, inner)) {
+            Some(key) => keys.push(key),
+            None => rest.push(Rc::clone(condition)),
+        }
+    }
+    let [outer, inner] = inputs;
+    let (probed, built) = (outer.estimate.rows, inner.estimate.rows);
+    let rows = cost::clamp_rows(if keys.is_empty() { probed * built } else { probed.max(built) });
+    let estimate = cost::per_row(Estimate { rows, ..hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);
+    let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions: in_test_order(&rest) };
+    Ok(Node::new(NodeKind::HashJoin(join), estimate))
+}

@@ -1,0 +1,106 @@
+//! Columns that the equalities of a join list make equal (PostgreSQL's equivalence classes).
+//!
+//! ```text
+//!   a.x = b.y AND b.y = c.z      also a.x = c.z, so that a and c can be joined first
+//!   a.x = b.y AND a.x = $1       a.x = $1 AND b.y = $1, and no condition on the join
+//! ```
+
+use std::rc::Rc;
+
+use pg::{
+    eval::{ColumnId, as_column},
+    operators::{Operator, Strategy, is_same, order_class, without_relabeling},
+    tree::Expr,
+};
+
+use crate::{access::Condition, cost::Estimator};
+
+/// A larger class gets no further equalities: their number is quadratic.
+const MAX_MEMBERS: usize = 16;
+
+/// Columns of inner items that are equal in every joined row.
+pub(super) struct Equivalence {
+    /// Each is a register, perhaps relabeled.
+    pub members: Vec<Expr>,
+    /// What they all equal. It reads no item.
+    pub constant: Option<Expr>,
+    operator: Operator,
+    /// The statement's equalities between two members.
+    links: Vec<Rc<Condition>>,
+}
+
+/// The operator and the sides of an equality within one order class.
+pub(super) fn equality(condition: &Condition) -> Option<(Operator, [&Expr; 2])> {
+    let (operator, left, right) = Operator::of_call(condition.expr()).filter(|_| !condition.is_volatile)?;
+    let class = order_class(left.ty);
+    let is_plain = operator.classes(left.ty, right.ty) == (class, class) && order_class(right.ty) == class;
+    (is_plain && operator.strategy == Some(Strategy::Equal)).then_some((operator, [left, right]))
+}
+
+impl Equivalence {
+    pub fn contains(&self, expr: &Expr) -> bool {
+        self.members.iter().any(|member| is_same(member, expr) && order_class(member.ty) == order_class(expr.ty))
+    }
+
+    /// The classes of some conditions. `is_inner` says whether a register is of an inner item; `None` if it is of no item.
+    pub fn all(
+        conditions: &[Rc<Condition>],
+        is_inner: &dyn Fn(ColumnId) -> Option<bool>,
+        estimator: &Estimator,
+    ) -> Vec<Self> {
+        let is_member = |side: &Expr| as_column(without_relabeling(side)).and_then(is_inner) == Some(true);
+        let mut classes: Vec<Equivalence> = Vec::new();
+        for condition in conditions {
+            let Some((operator, sides)) = equality(condition).filter(|(_, [a, b])| !is_same(a, b)) else { continue };
+            let (members, others): (Vec<&Expr>, Vec<&Expr>) = sides.into_iter().partition(|side| is_member(side));
+            if members.is_empty() || others.iter().any(|side| estimator.reads(side, |id| is_inner(id).is_some())) {
+                continue;
+            }
+            let mut class = Equivalence { members: Vec::new(), constant: None, operator, links: Vec::new() };
+            for known in classes.extract_if(.., |known| members.iter().any(|member| known.contains(member))) {
+                class.members.extend(known.members);
+                class.links.extend(known.links);
+                class.constant = class.constant.or(known.constant);
+            }
+            for member in members {
+                class.members.extend((!class.contains(member)).then(|| member.clone()));
+            }
+            match others.first() {
+                Some(constant) => class.constant = class.constant.or_else(|| Some(Expr::clone(constant))),
+                None => class.links.push(Rc::clone(condition)),
+            }
+            classes.push(class);
+        }
+        classes
+    }
+
+    /// Takes its links out of `conditions`, and returns what replaces them: an equality of each member with the constant, or else
+    /// with each other member. Changes nothing where an operator is missing.
+    pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
+        let says = |condition: &Condition, left: &Expr, right: &Expr| {
+            equality(condition).is_some_and(|(_, [a, b])| {
+                order_class(a.ty) == order_class(left.ty)
+                    && ((is_same(a, left) && is_same(b, right)) || (is_same(b, left) && is_same(a, right)))
+            })
+        };
+        let equal = |(left, right): (&Expr, &Expr)| {
+            let known = self.links.iter().find(|link| says(link, left, right)).cloned();
+            known.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
+        };
+        let all: Option<Vec<_>> = match &self.constant {
+            _ if self.links.is_empty() => None,
+            Some(constant) => {
+                let missing =
+                    self.members.iter().filter(|member| !conditions.iter().any(|own| says(own, member, constant)));
+                missing.map(|member| equal((member, constant))).collect()
+            }
+            None if self.members.len() > MAX_MEMBERS => None,
+            None => {
+                let pairs = |(at, right)| self.members.iter().take(at).map(move |left| (left, right));
+                self.members.iter().enumerate().flat_map(pairs).map(equal).collect()
+            }
+        };
+        conditions.retain(|condition| all.is_none() || !self.links.iter().any(|link| Rc::ptr_eq(link, condition)));
+        all.unwrap_or_default()
+    }
+}

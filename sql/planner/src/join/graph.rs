@@ -1,0 +1,175 @@
+//! Where each condition of a join list can be tested, and which items must come before which.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use pg::{
+    eval::SortOrder,
+    tree::{BoolOp, Expr, ExprKind},
+};
+
+use super::{equivalence::Equivalence, item_set::ItemSet, relation::JoinList};
+use crate::{
+    access::{Condition, Goal, Request},
+    cost::Estimator,
+    plan::{ColumnId, JoinType},
+    predicate::{combine, operands},
+};
+
+/// The items of a join list and the conditions between them.
+#[derive(Default)]
+pub(super) struct JoinGraph {
+    /// One for each item.
+    pub vertices: Vec<Vertex>,
+    pub clauses: Vec<JoinClause>,
+    /// The conditions that read no item.
+    pub one_time: Vec<Rc<Condition>>,
+    /// The registers that are read above the plans of the items.
+    pub needed: BTreeSet<ColumnId>,
+    equivalences: Vec<Equivalence>,
+    /// The item of each register.
+    owners: BTreeMap<ColumnId, usize>,
+}
+
+pub(super) struct Vertex {
+    pub join_type: JoinType,
+    /// The conditions that the item's own plan tests.
+    pub restrictions: Vec<Rc<Condition>>,
+    /// The items that it reads itself.
+    pub lateral: ItemSet,
+    /// The positions of the clauses that cannot be tested without it.
+    pub clauses: Vec<usize>,
+}
+
+/// A condition that is tested at a join, or above it.
+pub(super) struct JoinClause {
+    pub condition: Rc<Condition>,
+    /// It is tested as soon as these are joined.
+    pub items: ItemSet,
+    /// The item whose ON it belongs to.
+    pub on_of: Option<usize>,
+    /// The class whose members it compares. Of several such clauses, a join needs one.
+    pub equivalence: Option<usize>,
+    /// The items that each side of a hashable equality reads.
+    pub sides: Option<[ItemSet; 2]>,
+}
+
+/// The sides of a hashable equality, and how both are encoded.
+pub(super) fn hash_equality(condition: &Condition) -> Option<([&Expr; 2], SortOrder)> {
+    let ExprKind::Func(call) = &condition.expr().kind else { return None };
+    let ([left, right], false) = (&call.args[..], condition.is_volatile) else { return None };
+    Some(([left, right], SortOrder::for_equality(call.oid, left.ty, right.ty)?))
+}
+
+impl JoinClause {
+    /// The side of a hashable equality that reads just this item, where the other side reads other items.
+    pub fn side_of(&self, item: usize) -> Option<usize> {
+        let sides = self.sides.as_ref()?;
+        (0..2).find(|&at| sides[at].only() == Some(item) && !sides[1 - at].is_empty() && !sides[1 - at].contains(item))
+    }
+}
+
+impl JoinGraph {
+    pub fn new(list: &JoinList, request: Request, estimator: &Estimator) -> Self {
+        let items = || list.items.iter().enumerate();
+        let owners = items().flat_map(|(at, item)| item.relation.columns.iter().map(move |id| (*id, at))).collect();
+        let mut graph = JoinGraph { needed: request.needed.clone(), owners, ..JoinGraph::default() };
+        for item in &list.items {
+            let lateral = graph.items_of(&item.relation.outer_columns);
+            graph.needed.extend(&item.relation.outer_columns);
+            graph.vertices.push(Vertex {
+                join_type: item.join_type,
+                restrictions: Vec::new(),
+                lateral,
+                clauses: Vec::new(),
+            });
+        }
+        let (mut conditions, mut implied) = ([&list.conditions[..], request.conditions].concat(), Vec::new());
+        let is_inner = |id: ColumnId| Some(list.items[*graph.owners.get(&id)?].join_type == JoinType::Inner);
+        graph.equivalences = Equivalence::all(&conditions, &is_inner, estimator);
+        for (at, class) in graph.equivalences.iter().enumerate() {
+            implied.extend(class.expand(&mut conditions, estimator).into_iter().map(|condition| (condition, Some(at))));
+        }
+        for (condition, equivalence) in conditions.into_iter().map(|condition| (condition, None)).chain(implied) {
+            graph.place(condition, None, equivalence, estimator);
+        }
+        for (at, item) in items() {
+            item.on.iter().for_each(|condition| graph.place(Rc::clone(condition), Some(at), None, estimator));
+        }
+        graph
+    }
+
+    fn items_of(&self, columns: &BTreeSet<ColumnId>) -> ItemSet {
+        columns.iter().filter_map(|id| self.owners.get(id).copied()).collect()
+    }
+
+    fn place(
+        &mut self,
+        condition: Rc<Condition>,
+        on_of: Option<usize>,
+        equivalence: Option<usize>,
+        estimator: &Estimator,
+    ) {
+        let read = self.items_of(&condition.columns);
+        // A volatile condition without columns is tested for each joined row.
+        let stays = read.is_empty() && condition.is_volatile;
+        let items = match on_of {
+            Some(item) => read.with(item),
+            None if stays => (0..self.vertices.len()).collect(),
+            None if read.is_empty() => return self.one_time.push(condition),
+            None => read,
+        };
+        let restricts = |item: &usize| {
+            on_of.map_or(self.vertices[*item].join_type == JoinType::Inner, |own| own == *item && !stays)
+        };
+        if let Some(item) = items.only().filter(restricts) {
+            return self.vertices[item].restrictions.push(condition);
+        }
+        for item in Vec::from_iter(items.iter().filter(restricts)) {
+            let restriction = self.restriction_in(&condition, item, estimator);
+            self.vertices[item].restrictions.extend(restriction);
+        }
+        items.iter().for_each(|item| self.vertices[item].clauses.push(self.clauses.len()));
+        self.needed.extend(&condition.columns);
+        let sides =
+            hash_equality(&condition).map(|(sides, _)| sides.map(|side| self.items_of(&estimator.columns(side))));
+        self.clauses.push(JoinClause { condition, items, on_of, equivalence, sides });
+    }
+
+    /// `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` says of `a` that `a.x = 1 OR a.x = 3`.
+    fn restriction_in(&self, condition: &Condition, item: usize, estimator: &Estimator) -> Option<Rc<Condition>> {
+        let (ExprKind::Bool(BoolOp::Or, arms), false) = (&condition.expr().kind, condition.is_volatile) else {
+            return None;
+        };
+        let is_own = |part: &&Expr| self.items_of(&estimator.columns(part)).only() == Some(item);
+        let own_part = |arm: &Expr| {
+            let parts = Vec::from_iter(operands(BoolOp::And, arm).into_iter().filter(is_own).cloned());
+            (!parts.is_empty()).then(|| combine(BoolOp::And, parts))
+        };
+        Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
+    }
+
+    /// The first keys of a goal's order over the columns of one item, without those that are constant. The list says for each
+    /// number of these keys, from 0, by how many keys of the goal the rows are sorted then.
+    pub fn goal_for(&self, item: usize, goal: &Goal, estimator: &Estimator) -> (Goal, Vec<usize>) {
+        let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
+        for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
+            let class = self.equivalences.iter().find(|class| class.contains(expr) && wanted.is_encodable());
+            let items = |expr: &Expr| self.items_of(&estimator.columns(expr));
+            if !items(expr).is_empty() && class.is_none_or(|class| class.constant.is_none()) {
+                let mut equal = [expr].into_iter().chain(class.into_iter().flat_map(|class| &class.members));
+                let Some(own) = equal.find(|other| items(other).only() == Some(item)) else { break };
+                order.push((own.clone(), wanted.clone()));
+                reach.push(end);
+            }
+            end += 1;
+        }
+        reach.push(end);
+        let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
+        // An order by constants alone is no start of a sort.
+        reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
+        (Goal { order, can_hash: goal.can_hash, rows }, reach)
+    }
+}

@@ -1,0 +1,169 @@
+//! The methods of one join, and their costs.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use catalog::error::SqlResult;
+
+use super::search::{Candidate, JoinSet, Search, Step};
+use crate::{
+    access::Goal,
+    cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
+    plan::{Estimate, JoinType, Node, NodeKind},
+};
+
+/// The outer rows of a lookup join's batch, on average.
+const BATCH_ROWS: f64 = 512.0;
+/// A cache pays from so many outer rows for each key.
+const MEMOIZE_FROM_REPEATS: f64 = 4.0;
+/// A loop over stored rows counts as at least so many runs, because its cost explodes where the estimate is too low.
+const LEAST_RESCANS: f64 = 4.0;
+
+#[derive(Clone)]
+pub(super) enum Method {
+    /// The inner plan runs for each outer row.
+    Loop {
+        /// The clauses that the inner plan tests itself.
+        pushed: Rc<[usize]>,
+        is_batched: bool,
+        is_memoized: bool,
+    },
+    /// The inner plan runs once, and its rows are stored.
+    Materialize,
+    HashInner,
+    HashOuter,
+}
+
+/// What is known of an item for the clauses of one join.
+pub(super) struct Lookup {
+    /// An outer row has one match at most.
+    is_unique: bool,
+    /// A plan for one outer row. `None` where that would read as much as a plan for all.
+    plan: Option<Rc<Node>>,
+    pushed: Rc<[usize]>,
+    /// The distinct values of the outer registers that `plan` reads.
+    outer_values: f64,
+}
+
+/// The estimate of a hash join, without its conditions and its result.
+pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
+    let built = build.total + build.rows * HASH_BUILD;
+    let total = built + probe.total + probe.rows * HASH_PROBE;
+    Estimate { rows: probe.rows, width: probe.width + build.width, startup: built + probe.startup, total }
+}
+
+/// The work of a loop over stored rows, in pairs of rows. A product has PostgreSQL's order: of two functions the shorter is the
+/// outer side, and of other relations the longer.
+fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
+    match *inner.kind {
+        NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
+        _ => (outer_rows.max(LEAST_RESCANS) + 1.0) * inner.estimate.rows,
+    }
+}
+
+impl Step {
+    /// The inner rows that one outer row needs.
+    fn wanted_rows(&self) -> Option<f64> {
+        matches!(self.join_type, JoinType::Semi | JoinType::Anti).then_some(1.0)
+    }
+}
+
+impl Search<'_> {
+    /// All plans that join one more item to a set.
+    pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
+        let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
+        let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
+        let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
+        let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
+        let is_lateral = !self.graph.vertices[step.item].lateral.is_empty();
+        let has_keys = step.on.iter().any(|at| self.graph.clauses[*at].side_of(step.item).is_some());
+        let mut candidates = Vec::new();
+        for left in &outer.candidates {
+            let mut add = |method, inner: &Rc<Node>, startup: f64, total: f64, presorted| {
+                let width = left.estimate.width + step.wanted_rows().map_or(inner.estimate.width, |_| 0.0);
+                let estimate =
+                    Estimate { rows, width, startup, total: total.max(startup) + rows * (test_cost + width * BYTE) };
+                let join = Some((Rc::clone(left), Rc::clone(&step), method));
+                candidates.push(Rc::new(Candidate { join, inner: Rc::clone(inner), estimate, presorted }));
+            };
+            let (known, cheapest) = (left.estimate, &base.plans[0].0);
+            if let Some(inner) = &lookup.plan {
+                let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
+                add(method, inner, known.startup + inner.estimate.startup, known.total + run, left.presorted);
+            }
+            if outer.is_single {
+                for (inner, presorted) in &base.plans {
+                    let method = Method::Loop { pushed: Rc::default(), is_batched: false, is_memoized: false };
+                    let run = inner.estimate.total + inner.estimate.rows * test_cost;
+                    let presorted = left.presorted.max(if step.join_type == JoinType::Inner { *presorted } else { 0 });
+                    let first = cost::for_rows(inner.estimate, Some(inner.estimate.rows / rows));
+                    add(method, inner, known.total + first, known.total + run, presorted);
+                }
+            } else if !is_lateral {
+                let inner = cheapest.estimate;
+                if has_keys {
+                    let hashed = hash_join(known, inner);
+                    add(Method::HashInner, cheapest, hashed.startup, hashed.total, 0);
+                }
+                if has_keys && step.wanted_rows().is_none() {
+                    let hashed = hash_join(inner, known);
+                    add(Method::HashOuter, cheapest, hashed.startup, hashed.total, 0);
+                }
+                if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
+                    let first = if step.on.is_empty() { inner.startup } else { inner.total };
+                    let run = inner.total + stored_pairs(outer.rows, cheapest, &step) * test_cost;
+                    add(Method::Materialize, cheapest, known.startup + first, known.total + run, left.presorted);
+                }
+            }
+        }
+        let is_single = outer.is_single && (lookup.is_unique || step.wanted_rows().is_some());
+        let is_volatile = outer.is_volatile || base.is_volatile || clauses().any(|clause| clause.condition.is_volatile);
+        Ok(JoinSet { rows, is_single, is_volatile, candidates })
+    }
+
+    /// The method and the time of all runs of an inner plan that reads the outer row.
+    fn lookup_join(&self, outer: &JoinSet, step: &Step, lookup: &Lookup, inner: &Node) -> (Method, f64) {
+        let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
+        let shared = if is_repeated && !outer.is_volatile { cost::shared_round_trips(inner) } else { 0.0 };
+        let each = (cost::for_rows(inner.estimate, step.wanted_rows()) - shared).max(shared.min(cost::GET));
+        let wanted = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
+        let is_memoized = is_repeated && each >= cost::GET && wanted >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
+        let (runs, cache) =
+            if is_memoized { (lookup.outer_values, outer.rows * HASH_BUILD) } else { (outer.rows, 0.0) };
+        let method = Method::Loop { pushed: Rc::clone(&lookup.pushed), is_batched: shared > 0.0, is_memoized };
+        (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
+    }
+
+    fn lookup(&mut self, step: &Step) -> SqlResult<Rc<Lookup>> {
+        let (item, key) = (step.item, (step.item, step.on.clone()));
+        if let Some(known) = self.lookups.get(&key) {
+            return Ok(Rc::clone(known));
+        }
+        let (relation, whole) = (&self.list.items[item].relation, Rc::clone(&self.bases[item].plans[0].0));
+        let mut pushed = step.on.clone();
+        pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
+        let mut plan = None;
+        if !pushed.is_empty() && self.may_plan_again(item) {
+            // A scan only gets cheaper by an index. A subquery also does by a filter, but must not be read whole for each row.
+            let gain = if relation.is_table() { 1.0 } else { 2.0 };
+            let node = self.plan_item(item, &pushed, &Goal { rows: step.wanted_rows(), ..Goal::default() })?.node;
+            let without_trips = |node: &Node| node.estimate.total - cost::shared_round_trips(node);
+            plan = (without_trips(&node) * gain < without_trips(&whole)).then(|| Rc::new(node));
+        }
+        if plan.is_none() {
+            pushed.clear();
+            plan = Some(whole).filter(|_| !self.graph.vertices[item].lateral.is_empty());
+        }
+        let relation = &self.list.items[item].relation;
+        let read =
+            pushed.iter().flat_map(|at| &self.graph.clauses[*at].condition.columns).chain(&relation.outer_columns);
+        let outer_columns = &BTreeSet::from_iter(read.copied()) - &relation.columns;
+        // As in PostgreSQL, a guess is no reason for a cache.
+        let estimator = self.host.estimator();
+        let is_measured = outer_columns.iter().all(|column| estimator.is_measured(*column));
+        let outer_values = if is_measured { estimator.combinations(outer_columns, 1.0) } else { f64::INFINITY };
+        let lookup =
+            Rc::new(Lookup { is_unique: self.is_unique(item, &step.on), plan, pushed: pushed.into(), outer_values });
+        self.lookups.insert(key, Rc::clone(&lookup));
+        Ok(lookup)
+    }
+}

@@ -1,0 +1,31 @@
+//! The choice of the order and the methods of joins.
+//!
+//! ```text
+//!   JoinTree ─► relation ─► graph ──────────► search ─────► build ─► Node
+//!               flat lists  where conditions  orders, and   the cheapest
+//!                           can be tested     methods
+//! ```
+//!
+//! A plan adds one relation at a time. The right side of an outer, semi or anti join is one relation, which may come as soon as
+//! all that its ON reads is there. That covers the identities by which such joins commute with inner joins and with each other.
+
+mod build;
+mod equivalence;
+mod graph;
+mod item_set;
+mod method;
+mod problem;
+mod relation;
+mod search;
+
+use catalog::error::SqlResult;
+pub use problem::{DerivedRelation, DerivedSource, JoinHost, JoinProblem, JoinTree};
+
+use crate::access::{Path, Request};
+
+/// The cheapest plan for the problem's goal. Fails where `host` does.
+pub fn plan(host: &mut dyn JoinHost, problem: JoinProblem) -> SqlResult<Path> {
+    let JoinProblem { tree, mut needed, goal } = problem;
+    needed.extend(goal.order.iter().flat_map(|(expr, _)| host.estimator().columns(expr)));
+    relation::of_tree(host, tree)?.plan(host, Request { conditions: &[], needed: &needed, goal: &goal })
+}

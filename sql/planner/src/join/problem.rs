@@ -1,0 +1,102 @@
+//! What join planning takes and gives: FROM and WHERE of one query block, over registers.
+//!
+//! A register that no relation of the tree assigns comes from outside, and counts as a constant of unknown value.
+
+use std::collections::BTreeSet;
+
+use catalog::error::SqlResult;
+use pg::tree::Expr;
+
+use crate::{
+    access::{AccessCatalog, Goal, Path, TableRelation},
+    plan::{ColumnId, JoinType, SystemScan},
+};
+
+/// FROM and WHERE of a query block, and what the block wants of their rows.
+#[derive(Clone, Debug)]
+pub struct JoinProblem {
+    /// The relations and conditions.
+    pub tree: JoinTree,
+    /// The registers that are read above the joins.
+    pub needed: BTreeSet<ColumnId>,
+    /// The wanted order and number of rows.
+    pub goal: Goal,
+}
+
+/// Relations and conditions, nested as the statement nests them. A condition may be an AND.
+#[derive(Clone, Debug)]
+pub enum JoinTree {
+    /// A stored table, with its partitions or inheritance children.
+    Table(TableRelation),
+    /// A system table or a sequence, without key and filter.
+    System(SystemScan),
+    /// Any other relation.
+    Derived(DerivedRelation),
+    /// An inner join. Without items it has one empty row.
+    Inner {
+        /// Any number.
+        items: Vec<JoinTree>,
+        /// WHERE or ON.
+        conditions: Vec<Expr>,
+    },
+    /// Any other join.
+    Outer {
+        /// Left, full, semi or anti. Nothing above a semi join reads `right`.
+        join_type: JoinType,
+        /// The preserved side.
+        left: Box<JoinTree>,
+        /// The other side. It may read registers of the relations before it.
+        right: Box<JoinTree>,
+        /// ON.
+        conditions: Vec<Expr>,
+    },
+    /// Computes expressions below an outer join, which may then make them NULL (PostgreSQL's PlaceHolderVar).
+    Project {
+        /// The rows.
+        input: Box<JoinTree>,
+        /// Computed in this order.
+        columns: Vec<(ColumnId, Expr)>,
+    },
+}
+
+/// A subquery, a function, VALUES or a WITH query in FROM.
+#[derive(Clone, Debug)]
+pub struct DerivedRelation {
+    /// How its plan is made.
+    pub source: DerivedSource,
+    /// The registers that it assigns.
+    pub columns: Vec<ColumnId>,
+    /// The registers from outside that it reads, as LATERAL does.
+    pub outer_columns: Vec<ColumnId>,
+    /// It calls a volatile function, locks or writes. So it runs once unless it is LATERAL, and nothing reads ahead in it.
+    pub is_volatile: bool,
+    /// Sets of `columns` in which no two rows are equal. An empty set says that there is one row at most.
+    pub unique_keys: Vec<Vec<ColumnId>>,
+}
+
+/// Where the plan of a [`DerivedRelation`] comes from.
+#[derive(Clone, Debug)]
+pub enum DerivedSource {
+    /// A finished plan. Conditions are tested above it.
+    Node(crate::plan::Node),
+    /// A subquery that [`JoinHost::plan_subquery`] plans for given conditions, perhaps several times.
+    Subquery {
+        /// The host's number for it.
+        id: usize,
+        /// The columns whose conditions can move into the subquery. Only these are worth a plan for each outer row.
+        pushable: Vec<ColumnId>,
+    },
+}
+
+/// What join planning needs from the planner of query blocks.
+pub trait JoinHost: AccessCatalog {
+    /// Plans a [`DerivedSource::Subquery`]. The plan assigns at least those of the relation's columns that are in `needed`, and its
+    /// rows meet all `conditions`.
+    fn plan_subquery(
+        &mut self,
+        id: usize,
+        conditions: Vec<Expr>,
+        needed: &BTreeSet<ColumnId>,
+        goal: &Goal,
+    ) -> SqlResult<Path>;
+}

@@ -1,0 +1,315 @@
+//! A join tree as nested lists whose items may be reordered.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use catalog::error::SqlResult;
+use pg::{eval::as_column, operators::order_class, tree::Expr};
+use table::statistics::LEAST_ROWS;
+
+use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
+use crate::{
+    access::{self, Condition, Goal, Path, Request, TableAccess},
+    cost::{self, Estimator},
+    expression::has_subplan,
+    plan::{ColumnId, Estimate, JoinType, Node, NodeKind, Project, Scalar, SystemScan, Values},
+    predicate::{Predicate, Test},
+};
+
+/// What a join takes as a whole.
+pub(super) struct Relation {
+    source: Source,
+    /// The registers that it assigns.
+    pub columns: BTreeSet<ColumnId>,
+    /// The registers from outside that it reads.
+    pub outer_columns: BTreeSet<ColumnId>,
+    pub is_volatile: bool,
+}
+
+enum Source {
+    Table(Box<TableAccess>),
+    System(SystemScan),
+    Derived(DerivedRelation),
+    List(JoinList),
+    Full(Box<[Relation; 2]>, Vec<Rc<Condition>>),
+    Project(Box<Relation>, Vec<(ColumnId, Expr)>),
+}
+
+/// Relations that are joined in an order of the planner's choice. The first is an inner item.
+#[derive(Default)]
+pub(super) struct JoinList {
+    pub items: Vec<Item>,
+    /// WHERE, and ON of the inner joins.
+    pub conditions: Vec<Rc<Condition>>,
+}
+
+pub(super) struct Item {
+    pub relation: Relation,
+    /// Inner, left, semi or anti.
+    pub join_type: JoinType,
+    /// Empty for an inner item.
+    pub on: Vec<Rc<Condition>>,
+}
+
+struct Flattener<'a> {
+    host: &'a mut dyn JoinHost,
+    has_large_table: bool,
+}
+
+pub(super) fn of_tree(host: &mut dyn JoinHost, tree: JoinTree) -> SqlResult<Relation> {
+    let has_large_table = has_large_table(host, &tree);
+    Flattener { host, has_large_table }.relation(tree)
+}
+
+fn has_large_table(host: &mut dyn JoinHost, tree: &JoinTree) -> bool {
+    match tree {
+        JoinTree::Table(relation) => {
+            host.statistics(&relation.table).is_some_and(|known| known.summary.rows >= LEAST_ROWS)
+        }
+        JoinTree::System(_) | JoinTree::Derived(_) => false,
+        JoinTree::Inner { items, .. } => items.iter().any(|item| has_large_table(host, item)),
+        JoinTree::Outer { left, right, .. } => has_large_table(host, left) || has_large_table(host, right),
+        JoinTree::Project { input, .. } => has_large_table(host, input),
+    }
+}
+
+impl Flattener<'_> {
+    fn relation(&mut self, tree: JoinTree) -> SqlResult<Relation> {
+        let mut list = JoinList::default();
+        self.add(tree, &mut list)?;
+        Ok(Relation::of_list(list))
+    }
+
+    fn add(&mut self, tree: JoinTree, list: &mut JoinList) -> SqlResult<()> {
+        self.host.check_interrupts()?;
+        let relation = match tree {
+            JoinTree::Inner { items, conditions } => {
+                if items.is_empty() {
+                    self.add(one_row(), list)?;
+                }
+                items.into_iter().try_for_each(|item| self.add(item, list))?;
+                list.conditions.extend(self.split(&conditions));
+                return Ok(());
+            }
+            JoinTree::Outer { join_type: JoinType::Full, left, right, conditions } => {
+                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split(&conditions));
+                Footprint::of(&sides, &on).relation(Source::Full(Box::new(sides), on))
+            }
+            JoinTree::Outer { join_type, left, right, conditions } => {
+                self.add(*left, list)?;
+                list.items.push(self.right_side(join_type, *right, &conditions)?);
+                return Ok(());
+            }
+            JoinTree::Project { input, columns } => {
+                let input = self.relation(*input)?;
+                let exprs =
+                    Vec::from_iter(columns.iter().map(|(_, expr)| Condition::new(expr.clone(), self.host.estimator())));
+                let mut footprint = Footprint::of([&input], &exprs);
+                footprint.columns.extend(columns.iter().map(|(id, _)| *id));
+                footprint.relation(Source::Project(Box::new(input), columns))
+            }
+            JoinTree::Table(table) => {
+                let sample = table.sample.iter().flat_map(|own| [&own.percentage].into_iter().chain(&own.seed));
+                let exprs = Vec::from_iter(sample.map(Scalar::expr).chain(&table.security).cloned());
+                let mut footprint = Footprint::of([], &self.split(&exprs));
+                footprint.columns.extend(table.columns.iter().map(|(id, _)| *id));
+                footprint.is_volatile |= table.sample.is_some();
+                footprint.relation(Source::Table(Box::new(TableAccess::new(self.host, table, self.has_large_table)?)))
+            }
+            JoinTree::System(scan) => {
+                access::system::describe(&scan, self.host.estimator());
+                let columns = scan.columns.iter().map(|(id, _)| *id).collect();
+                Footprint { columns, ..Footprint::default() }.relation(Source::System(scan))
+            }
+            JoinTree::Derived(derived) => {
+                let [columns, read] =
+                    [&derived.columns, &derived.outer_columns].map(|all| all.iter().copied().collect());
+                Footprint { columns, read, is_volatile: derived.is_volatile }.relation(Source::Derived(derived))
+            }
+        };
+        list.items.push(Item { relation, join_type: JoinType::Inner, on: Vec::new() });
+        Ok(())
+    }
+
+    fn split(&self, conditions: &[Expr]) -> Vec<Rc<Condition>> {
+        Condition::split(conditions, self.host.estimator())
+    }
+
+    /// WHERE of a right side means the same in ON, where a correlated equality can be hashed.
+    fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<Item> {
+        let mut list = JoinList::default();
+        self.add(tree, &mut list)?;
+        let on = list.conditions.extract_if(.., |condition| !condition.is_volatile).chain(self.split(on)).collect();
+        let is_plain = list.items.len() == 1 && list.conditions.is_empty();
+        let relation = if is_plain { list.items.remove(0).relation } else { Relation::of_list(list) };
+        Ok(Item { relation, join_type, on })
+    }
+}
+
+fn one_row() -> JoinTree {
+    let values = NodeKind::Values(Values { columns: Vec::new(), rows: vec![Vec::new()] });
+    JoinTree::Derived(DerivedRelation {
+        source: DerivedSource::Node(Node::new(values, Estimate { rows: 1.0, total: cost::ROW, ..Estimate::default() })),
+        columns: Vec::new(),
+        outer_columns: Vec::new(),
+        is_volatile: false,
+        unique_keys: vec![Vec::new()],
+    })
+}
+
+/// The registers that the parts of a relation assign and read.
+#[derive(Default)]
+struct Footprint {
+    columns: BTreeSet<ColumnId>,
+    read: BTreeSet<ColumnId>,
+    is_volatile: bool,
+}
+
+impl Footprint {
+    fn of<'a>(
+        parts: impl IntoIterator<Item = &'a Relation>,
+        exprs: impl IntoIterator<Item = &'a Rc<Condition>>,
+    ) -> Self {
+        let mut this = Footprint::default();
+        for part in parts {
+            this.columns.extend(&part.columns);
+            this.read.extend(&part.outer_columns);
+            this.is_volatile |= part.is_volatile;
+        }
+        for expr in exprs {
+            this.read.extend(&expr.columns);
+            this.is_volatile |= expr.is_volatile;
+        }
+        this
+    }
+
+    fn relation(self, source: Source) -> Relation {
+        Relation {
+            source,
+            outer_columns: &self.read - &self.columns,
+            columns: self.columns,
+            is_volatile: self.is_volatile,
+        }
+    }
+}
+
+impl Relation {
+    fn of_list(list: JoinList) -> Self {
+        let conditions = list.items.iter().flat_map(|item| &item.on).chain(&list.conditions);
+        Footprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
+    }
+
+    /// Planning it takes a time that no nesting multiplies.
+    pub fn is_table(&self) -> bool {
+        matches!(self.source, Source::Table(_) | Source::System(_))
+    }
+
+    /// Another goal may give another plan.
+    pub fn follows_goals(&self) -> bool {
+        match &self.source {
+            Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
+            other => !matches!(other, Source::System(_) | Source::Full(..)),
+        }
+    }
+
+    /// A plan for this condition may read less than the whole relation.
+    pub fn can_use(&self, condition: &Condition) -> bool {
+        let is_repeatable = !condition.is_volatile && !self.is_volatile;
+        is_repeatable
+            && !condition.columns.is_disjoint(&self.columns)
+            && self.takes(condition)
+            && self.admits(condition)
+    }
+
+    /// Each subquery that a join condition reads may test it below its groups. That takes a comparison of a column in the column's
+    /// own order. Any other condition might tell equal keys apart, or fail for a row that the subquery rejects.
+    fn admits(&self, condition: &Condition) -> bool {
+        match &self.source {
+            _ if condition.columns.is_disjoint(&self.columns) => true,
+            Source::Derived(DerivedRelation { source: DerivedSource::Subquery { pushable, .. }, .. }) => {
+                let reads_row = |expr: &Expr| {
+                    has_subplan(expr)
+                        || expr.find(0, &mut |part, _| as_column(part).filter(|id| self.columns.contains(id))).is_some()
+                };
+                Predicate::of(condition.expr(), &reads_row).is_some_and(|own| {
+                    as_column(own.subject).is_some_and(|id| pushable.contains(&id))
+                        && own.class == order_class(own.subject.ty)
+                        && !matches!(own.test, Test::Operator(..))
+                })
+            }
+            Source::List(list) => list.items.iter().all(|item| item.relation.admits(condition)),
+            Source::Project(input, _) => input.admits(condition),
+            _ => true,
+        }
+    }
+
+    /// The source tests this condition itself.
+    fn takes(&self, condition: &Condition) -> bool {
+        match &self.source {
+            Source::Table(_) | Source::System(_) | Source::List(_) => true,
+            Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
+            Source::Full(..) => false,
+            Source::Project(_, columns) => columns.iter().all(|(id, _)| !condition.columns.contains(id)),
+        }
+    }
+
+    /// At most one row meets the conditions, for given registers from outside.
+    pub fn is_unique_for(&self, conditions: &[Rc<Condition>], estimator: &Estimator) -> bool {
+        let reads_row = |expr: &Expr| estimator.reads(expr, |id| self.columns.contains(&id));
+        let predicates =
+            conditions.iter().filter(|own| !own.is_volatile).filter_map(|own| Predicate::of(own.expr(), &reads_row));
+        let equalities = Vec::from_iter(predicates.filter(Predicate::is_equality));
+        let is_fixed = |id: &ColumnId| {
+            equalities.iter().any(|own| as_column(own.subject) == Some(*id) && own.class == order_class(own.subject.ty))
+        };
+        match &self.source {
+            Source::Table(table) => table.is_unique_for(&Vec::from_iter(&equalities)),
+            Source::Derived(derived) => derived.unique_keys.iter().any(|key| key.iter().all(is_fixed)),
+            _ => false,
+        }
+    }
+
+    pub fn plan(&mut self, host: &mut dyn JoinHost, request: Request) -> SqlResult<Path> {
+        host.check_interrupts()?;
+        let own = if let Source::List(list) = &self.source { &list.conditions[..] } else { &[] };
+        let mut needed = &self.columns & request.needed;
+        if request.conditions.iter().chain(own).any(|condition| condition.is_false()) {
+            return Ok(access::no_rows(needed, request.goal));
+        }
+        let (inside, above): (Vec<_>, Vec<_>) = request.conditions.iter().cloned().partition(|own| self.takes(own));
+        needed.extend(above.iter().flat_map(|condition| &condition.columns));
+        let request = Request { conditions: &inside, needed: &needed, goal: request.goal };
+        let Path { node, presorted } = match &mut self.source {
+            Source::Table(table) => table.plan(host, request)?,
+            Source::System(scan) => access::system::plan(scan, request, host.estimator()),
+            Source::Derived(derived) => match &derived.source {
+                DerivedSource::Node(node) => Path { node: node.clone(), presorted: 0 },
+                DerivedSource::Subquery { id, .. } => host.plan_subquery(
+                    *id,
+                    inside.iter().map(|own| own.expr().clone()).collect(),
+                    &needed,
+                    request.goal,
+                )?,
+            },
+            Source::List(list) => search::plan(host, list, request)?,
+            Source::Full(sides, on) => Path { node: build::full_join(host, sides, on, &needed)?, presorted: 0 },
+            Source::Project(input, columns) => project(host, input, columns, request)?,
+        };
+        Ok(Path { node: access::filter(node, &above, &self.columns, host.estimator()), presorted })
+    }
+}
+
+fn project(
+    host: &mut dyn JoinHost,
+    input: &mut Relation,
+    columns: &[(ColumnId, Expr)],
+    request: Request,
+) -> SqlResult<Path> {
+    let mut needed = request.needed.clone();
+    needed.extend(columns.iter().flat_map(|(_, expr)| host.estimator().columns(expr)));
+    let goal = Goal { rows: request.goal.rows.filter(|_| request.goal.order.is_empty()), ..Goal::default() };
+    let input = input.plan(host, Request { needed: &needed, goal: &goal, ..request })?.node;
+    let row_cost = columns.iter().map(|(_, expr)| host.estimator().cost(expr)).sum();
+    let estimate = cost::per_row(input.estimate, row_cost, input.estimate.rows);
+    let columns = columns.iter().map(|(id, expr)| (*id, Scalar::new(expr.clone()))).collect();
+    Ok(Path { node: Node::new(NodeKind::Project(Project { input, columns }), estimate), presorted: 0 })
+}

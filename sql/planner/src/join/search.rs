@@ -1,0 +1,321 @@
+//! The search for a join order: dynamic programming over sets of items (Selinger et al., 1979).
+//!
+//! Up to eight items all sets are kept. Beyond that only the cheapest sets of each size are, and in the end just one: a greedy search.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use catalog::error::{SqlError, SqlResult};
+
+use super::{
+    JoinHost,
+    equivalence::equality,
+    graph::{JoinClause, JoinGraph},
+    item_set::ItemSet,
+    method::{Lookup, Method},
+    relation::JoinList,
+};
+use crate::{
+    access::{Condition, Goal, Path, Request, in_test_order},
+    cost,
+    plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
+};
+
+/// The sets that are kept of one size are this divided by the square of the number of items: all 70 for eight.
+const SEARCH_EFFORT: usize = 4500;
+/// Costs within this factor are equal, and the statement's order decides.
+const FUZZ: f64 = 1.01;
+/// An anti join is expected to keep at least this share of its rows: nobody asks for what is never missing.
+const LEAST_UNMATCHED: f64 = 0.1;
+
+pub(super) struct Search<'a> {
+    pub host: &'a mut dyn JoinHost,
+    pub list: &'a mut JoinList,
+    pub graph: JoinGraph,
+    pub goal: &'a Goal,
+    /// One for each item.
+    pub bases: Vec<Base>,
+    /// One for each clause.
+    statistics: Vec<ClauseEstimate>,
+    /// By item and the clauses of its join.
+    pub lookups: BTreeMap<(usize, Vec<usize>), Rc<Lookup>>,
+}
+
+/// The plans of one item for its restrictions.
+pub(super) struct Base {
+    /// The cheapest for all rows, then those for the goal. Each with the number of the goal's keys that it is sorted by.
+    pub plans: Vec<(Rc<Node>, usize)>,
+    /// It has one row at most.
+    pub is_single: bool,
+    pub is_volatile: bool,
+}
+
+struct ClauseEstimate {
+    selectivity: f64,
+    /// Of the sides of a hashable equality.
+    distinct: [f64; 2],
+    /// The rows of the smaller of their tables.
+    table_rows: f64,
+}
+
+/// The join of one more item, by any method.
+pub(super) struct Step {
+    pub item: usize,
+    pub join_type: JoinType,
+    /// The positions of the clauses that a match must meet.
+    pub on: Vec<usize>,
+    /// Those that are tested above an outer join.
+    pub after: Vec<usize>,
+}
+
+/// One plan of a set of items.
+#[derive(Clone)]
+pub(super) struct Candidate {
+    /// `None` for the first item.
+    pub join: Option<(Rc<Candidate>, Rc<Step>, Method)>,
+    /// The plan of the last item.
+    pub inner: Rc<Node>,
+    pub estimate: Estimate,
+    pub presorted: usize,
+}
+
+/// The plans of a set of items, of which none is worse than another in every way.
+pub(super) struct JoinSet {
+    pub rows: f64,
+    pub is_single: bool,
+    pub is_volatile: bool,
+    pub candidates: Vec<Rc<Candidate>>,
+}
+
+type Level = BTreeMap<ItemSet, JoinSet>;
+
+/// The cheapest plan of a list.
+pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Request) -> SqlResult<Path> {
+    let graph = JoinGraph::new(list, request, host.estimator());
+    let conditions = in_test_order(&graph.one_time);
+    let (bases, statistics, lookups) = Default::default();
+    let mut search = Search { host, list, graph, goal: request.goal, bases, statistics, lookups };
+    let mut path = if search.list.items.len() == 1 { search.plan_alone()? } else { search.plan_joins()? };
+    if !conditions.is_empty() {
+        let (estimate, input) = (path.node.estimate, path.node);
+        path.node = Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: true }), estimate);
+    }
+    Ok(path)
+}
+
+impl JoinSet {
+    fn add(&mut self, new: Rc<Candidate>, goal: &Goal) {
+        let is_as_good = |one: &Candidate, other: &Candidate| {
+            one.presorted >= other.presorted
+                && one.estimate.total <= other.estimate.total * FUZZ
+                && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ)
+        };
+        if !self.candidates.iter().any(|known| is_as_good(known, &new)) {
+            self.candidates.retain(|known| !is_as_good(&new, known));
+            self.candidates.push(new);
+        }
+    }
+}
+
+impl Search<'_> {
+    pub fn conditions(&self, clauses: &[usize]) -> Vec<Rc<Condition>> {
+        clauses.iter().map(|at| Rc::clone(&self.graph.clauses[*at].condition)).collect()
+    }
+
+    /// Plans an item for its restrictions and some clauses.
+    pub fn plan_item(&mut self, item: usize, clauses: &[usize], goal: &Goal) -> SqlResult<Path> {
+        let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
+        self.list.items[item]
+            .relation
+            .plan(self.host, Request { conditions: &conditions, needed: &self.graph.needed, goal })
+    }
+
+    /// At most one row of an item meets its restrictions and some clauses.
+    pub fn is_unique(&self, item: usize, clauses: &[usize]) -> bool {
+        let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
+        self.list.items[item].relation.is_unique_for(&conditions, self.host.estimator())
+    }
+
+    pub fn may_plan_again(&self, item: usize) -> bool {
+        self.list.items[item].relation.is_table() || self.host.estimator().allows_alternative()
+    }
+
+    fn plan_alone(&mut self) -> SqlResult<Path> {
+        let (goal, reach) = self.graph.goal_for(0, self.goal, self.host.estimator());
+        let Path { node, presorted } = self.plan_item(0, &[], &goal)?;
+        Ok(Path { node, presorted: reach[presorted.min(goal.order.len())] })
+    }
+
+    fn plan_joins(&mut self) -> SqlResult<Path> {
+        let count = self.list.items.len();
+        self.bases = (0..count).map(|item| self.base(item)).collect::<SqlResult<_>>()?;
+        self.statistics = self.graph.clauses.iter().map(|clause| self.clause_estimate(clause)).collect();
+        let mut level =
+            Level::from_iter((0..count).filter_map(|item| Some((ItemSet::default().with(item), self.first(item)?))));
+        level = self.keep_cheapest(level, (SEARCH_EFFORT / count).max(1));
+        for _ in 1..count {
+            let mut next = Level::new();
+            level.iter().try_for_each(|(items, outer)| self.extend(items, outer, &mut next))?;
+            level = self.keep_cheapest(next, (SEARCH_EFFORT / count.pow(2)).max(1));
+        }
+        let cost = |own: &Candidate| self.goal.cost(own.estimate, own.presorted, self.host.estimator());
+        let best =
+            level.values().flat_map(|all| &all.candidates).min_by(|left, right| cost(left).total_cmp(&cost(right)));
+        let best = best.ok_or_else(|| SqlError::internal("the relations of a join read each other"))?;
+        Ok(Path { node: self.build(best), presorted: best.presorted })
+    }
+
+    fn base(&mut self, item: usize) -> SqlResult<Base> {
+        let (goal, reach) = self.graph.goal_for(item, self.goal, self.host.estimator());
+        let (relation, vertex) = (&self.list.items[item].relation, &self.graph.vertices[item]);
+        let is_volatile = relation.is_volatile || vertex.restrictions.iter().any(|condition| condition.is_volatile);
+        let is_single = self.is_unique(item, &[]);
+        let has_goal = vertex.join_type == JoinType::Inner && (goal.rows.is_some() || !goal.order.is_empty());
+        let follows_goal = has_goal && !is_single && relation.follows_goals() && self.may_plan_again(item);
+        let cheapest = Rc::new(self.plan_item(item, &[], &Goal::default())?.node);
+        let mut plans = vec![(cheapest, reach[if is_single { goal.order.len() } else { 0 }])];
+        if follows_goal {
+            let Path { node, presorted } = self.plan_item(item, &[], &goal)?;
+            plans.push((Rc::new(node), reach[presorted.min(goal.order.len())]));
+            // Below a LIMIT, a sort before the joins saves most of their lookups.
+            let keys = goal.sort_keys(&self.graph.needed);
+            if presorted == 0 && goal.rows.is_some() && !keys.is_empty() {
+                let (input, sorted) = (Node::clone(&plans[0].0), reach[keys.len()]);
+                let estimate = cost::sort(input.estimate, None);
+                plans.push((Rc::new(Node::new(NodeKind::Sort(Sort { input, keys, presorted }), estimate)), sorted));
+            }
+        }
+        Ok(Base { plans, is_single, is_volatile })
+    }
+
+    fn base_rows(&self, item: usize) -> f64 {
+        cost::clamp_rows(self.bases[item].plans[0].0.estimate.rows)
+    }
+
+    /// A value without statistics counts as unique in its item.
+    fn clause_estimate(&self, clause: &JoinClause) -> ClauseEstimate {
+        let (estimator, expr) = (self.host.estimator(), clause.condition.expr());
+        let Some(sides) = clause.sides.as_ref().filter(|sides| sides.iter().all(|side| !side.is_empty())) else {
+            // The statistics of a column say nothing of the NULLs that an outer join puts there.
+            let least = if clause.items.only().is_some() { LEAST_UNMATCHED } else { 0.0 };
+            let selectivity = estimator.selectivity(std::slice::from_ref(expr)).max(least);
+            return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0 };
+        };
+        let [left, right] = [0, 1].map(|at: usize| {
+            let rows = sides[at].iter().map(|item| self.base_rows(item)).fold(1.0, f64::max);
+            estimator.origin(expr.children()[at]).map_or((rows, rows), |known| (known.distinct, known.table_rows))
+        });
+        ClauseEstimate {
+            selectivity: 1.0 / left.0.max(right.0),
+            distinct: [left.0, right.0],
+            table_rows: left.1.min(right.1),
+        }
+    }
+
+    /// The plans that begin with an item. The right side of a semi join can come first once its keys are distinct.
+    fn first(&mut self, item: usize) -> Option<JoinSet> {
+        let (vertex, Base { is_single, is_volatile, .. }) = (&self.graph.vertices[item], &self.bases[item]);
+        let mut set = JoinSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
+        let is_key = |at: &usize| {
+            let clause = &self.graph.clauses[*at];
+            clause.on_of == Some(item) && clause.side_of(item).is_some() && equality(&clause.condition).is_some()
+        };
+        let plans = match vertex.join_type {
+            _ if !vertex.lateral.is_empty() => return None,
+            JoinType::Inner => self.bases[item].plans.clone(),
+            JoinType::Semi if !vertex.clauses.is_empty() && vertex.clauses.iter().all(is_key) => {
+                vec![(Rc::new(self.distinct(item)), 0)]
+            }
+            _ => return None,
+        };
+        set.rows = cost::clamp_rows(plans[0].0.estimate.rows);
+        for (inner, presorted) in plans {
+            set.add(Rc::new(Candidate { join: None, estimate: inner.estimate, inner, presorted }), self.goal);
+        }
+        Some(set)
+    }
+
+    /// The join of an item to a set. `None` while it needs other items.
+    fn step(&self, outer: &ItemSet, item: usize) -> Option<Step> {
+        let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
+        if outer.contains(item) || !vertex.lateral.is_subset(outer) {
+            return None;
+        }
+        let mut step = Step { item, join_type: vertex.join_type, on: Vec::new(), after: Vec::new() };
+        for at in vertex.clauses.iter().copied() {
+            let JoinClause { items, on_of, equivalence, .. } = &self.graph.clauses[at];
+            let is_implied =
+                equivalence.is_some() && step.on.iter().any(|own| self.graph.clauses[*own].equivalence == *equivalence);
+            match (items.is_subset(&all), *on_of == Some(item)) {
+                (false, true) => return None,
+                (true, false) if vertex.join_type != JoinType::Inner => step.after.push(at),
+                (true, _) if !is_implied => step.on.push(at),
+                _ => {}
+            }
+        }
+        Some(step)
+    }
+
+    /// Adds the joins of a set with each further item. A product of two sides with many rows waits until nothing else is left.
+    fn extend(&mut self, items: &ItemSet, outer: &JoinSet, next: &mut Level) -> SqlResult<()> {
+        self.host.check_interrupts()?;
+        let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
+        let is_linked = |step: &Step| {
+            !step.on.is_empty() || !self.graph.vertices[step.item].lateral.is_empty() || self.bases[step.item].is_single
+        };
+        if !outer.is_single && steps.iter().any(is_linked) {
+            steps.retain(is_linked);
+        }
+        for step in steps {
+            let (items, mut joined) = (items.clone().with(step.item), self.join(outer, Rc::new(step))?);
+            let (candidates, rows, is_single) = (std::mem::take(&mut joined.candidates), joined.rows, joined.is_single);
+            let set = next.entry(items).or_insert(joined);
+            (set.rows, set.is_single) = (set.rows.min(rows), set.is_single || is_single);
+            candidates.into_iter().for_each(|candidate| set.add(candidate, self.goal));
+        }
+        Ok(())
+    }
+
+    /// The rows that a step gives for each outer row.
+    pub fn fanout(&self, step: &Step, is_unique: bool) -> f64 {
+        let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
+        let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
+        for (clause, known) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.statistics[*at])) {
+            let Some(side) = clause.side_of(step.item) else {
+                of_others *= known.selectivity;
+                continue;
+            };
+            of_keys *= known.selectivity;
+            (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
+            matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
+        }
+        // Several equalities are mostly one foreign key, which has no more values than its parent has rows.
+        let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
+        let matches = if is_unique { matches.min(1.0) } else { matches };
+        let joined = match step.join_type {
+            JoinType::Left => matches.max(1.0),
+            JoinType::Semi => matches.min(matched),
+            JoinType::Anti => (1.0 - matches.min(matched)).max(LEAST_UNMATCHED),
+            _ => matches,
+        };
+        step.after.iter().fold(joined, |rows, at| rows * self.statistics[*at].selectivity)
+    }
+
+    /// Also gives all plans of a set one number of rows.
+    fn keep_cheapest(&self, mut level: Level, count: usize) -> Level {
+        for set in level.values_mut() {
+            set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);
+        }
+        if level.len() <= count {
+            return level;
+        }
+        let mut sets = Vec::from_iter(level);
+        sets.sort_by_cached_key(|(_, set)| {
+            // Each row is expected to cost a lookup in a later join. The bits of positive numbers have their order.
+            let cost = |own: &Candidate| {
+                self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
+            };
+            set.candidates.iter().map(|own| cost(own).to_bits()).min()
+        });
+        sets.into_iter().take(count).collect()
+    }
+}

@@ -1,0 +1,40 @@
+//! The cost-based planner: an analysed statement in, a [`plan::Plan`] out.
+//!
+//! ```text
+//!   Query ─► bind ─► rewrite ─► upper ─► finalize ─► Plan
+//!                                 └─► join ─► access ─► cost
+//! ```
+//!
+//! - `bind` makes the query blocks of `logical`: columns become registers, and views and subqueries are pulled up.
+//! - `rewrite` folds constants, reduces and removes outer joins, and drops unread columns.
+//! - `upper` plans what stands above the joins: groups, windows, sets, order and limit. `modify` plans writes and row locks.
+//! - `columnar` offers large read-only blocks to the columnar engine.
+//! - `finalize` numbers the nodes, and finds the registers that pass between them.
+
+pub mod access;
+mod bind;
+mod columnar;
+pub mod cost;
+pub mod explain;
+mod expression;
+mod finalize;
+pub mod join;
+mod logical;
+mod modify;
+pub mod plan;
+pub mod predicate;
+mod rewrite;
+mod source;
+mod state;
+mod upper;
+
+use catalog::error::SqlResult;
+pub use state::PlanRequest;
+
+/// Plans a query or a write. 22012 and the like for a constant that fails, 0A000 for what cannot run, 57014 after a cancel.
+pub fn plan(request: PlanRequest<'_>) -> SqlResult<plan::Plan> {
+    request.runtime.activate();
+    let mut state = state::PlannerState::new(request);
+    let root = bind::plan_statement(&mut state, request.statement.query())?;
+    Ok(finalize::finalize(state, root))
+}

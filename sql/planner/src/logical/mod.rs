@@ -1,0 +1,233 @@
+//! Query blocks over registers: what `bind` makes, `rewrite` simplifies and `upper` plans.
+//!
+//! A block may be planned several times, for different conditions. All its plans assign the same registers.
+
+mod origin;
+mod outer_joins;
+mod tree;
+mod unique;
+mod usage;
+
+use std::rc::Rc;
+
+pub(crate) use origin::BlockOrigin;
+pub(crate) use outer_joins::reduce_outer_joins;
+use pg::tree::{Column, Expr, Frame, Strength, SubLinkKind, WaitPolicy};
+pub(crate) use tree::*;
+pub(crate) use unique::*;
+pub(crate) use usage::Usage;
+
+use crate::{
+    access::{Goal, Path, TableRelation},
+    expression::Assignments,
+    join::JoinTree,
+    plan::{ColumnId, GroupingSets, Node, SortKey, Subplan},
+};
+
+/// One SELECT. The fields stand in the order in which SQL applies them.
+#[derive(Clone, Debug)]
+pub(crate) struct Block {
+    /// FROM and WHERE.
+    pub tree: JoinTree,
+    pub grouping: Option<Grouping>,
+    /// The computed keys of `windows`.
+    pub window_keys: Assignments,
+    /// In the order of their evaluation.
+    pub windows: Vec<WindowClause>,
+    /// The targets that are no register of the block already.
+    pub projection: Assignments,
+    pub distinct: Vec<SortKey>,
+    pub is_distinct_on: bool,
+    pub sort: Vec<SortKey>,
+    pub row_marks: Vec<RowMark>,
+    pub limit: LimitClause,
+    /// The registers of the result. `rewrite` drops those that nobody reads.
+    pub output: Vec<ColumnId>,
+    /// It is the query of a view with `security_barrier`.
+    pub is_barrier: bool,
+    /// For the columnar engine. Whoever changes which rows the block gives must remove it.
+    pub origin: Option<Rc<BlockOrigin>>,
+}
+
+/// GROUP BY, aggregate calls and HAVING.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Grouping {
+    /// The computed `keys`.
+    pub inputs: Assignments,
+    pub keys: Vec<SortKey>,
+    pub calls: Assignments,
+    pub sets: Option<GroupingSets>,
+    pub having: Vec<Expr>,
+}
+
+/// One window with its calls.
+#[derive(Clone, Debug)]
+pub(crate) struct WindowClause {
+    pub partition: Vec<SortKey>,
+    pub order: Vec<SortKey>,
+    pub frame: Frame,
+    pub calls: Assignments,
+}
+
+/// OFFSET and LIMIT.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LimitClause {
+    pub offset: Option<Expr>,
+    pub count: Option<Expr>,
+    pub with_ties: bool,
+}
+
+/// A table of a locking clause. It has a register for each visible column, and for each other [`crate::plan::ScanColumn`].
+#[derive(Clone, Debug)]
+pub(crate) struct RowMark {
+    pub table: TableRelation,
+    pub strength: Strength,
+    pub wait: WaitPolicy,
+}
+
+/// A relation of FROM that is no table.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum Derived {
+    Block(Block),
+    Set(SetOperation),
+    /// The registers and the rows.
+    Values(Vec<ColumnId>, Vec<Vec<Expr>>),
+    Functions(FunctionCalls),
+}
+
+/// UNION, INTERSECT or EXCEPT.
+#[derive(Clone, Debug)]
+pub(crate) struct SetOperation {
+    pub kind: SetOperator,
+    pub all: bool,
+    /// Two, or more for [`SetOperator::Union`]. Each has one output for each of `columns`.
+    pub inputs: Vec<Block>,
+    pub columns: Vec<ColumnId>,
+    /// The equality of `columns`; empty for UNION ALL.
+    pub keys: Vec<SortKey>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SetOperator {
+    Union,
+    Intersect,
+    Except,
+    /// The UNION of WITH RECURSIVE, with the register of its work table.
+    Recursive(ColumnId),
+}
+
+/// Functions in FROM.
+#[derive(Clone, Debug)]
+pub(crate) struct FunctionCalls {
+    pub alias: String,
+    /// Each call with the definitions of its columns.
+    pub calls: Vec<(Expr, Vec<Column>)>,
+    /// The columns of all calls, then that of WITH ORDINALITY.
+    pub columns: Vec<ColumnId>,
+    /// They stand in a subquery, which may run several times.
+    pub is_nested: bool,
+}
+
+/// A subquery of an expression. It is planned only if constant folding leaves it in the statement.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum SubLink {
+    Unplanned(SubQuery),
+    Planned {
+        plan: Subplan,
+        /// It answers EXISTS by a hash table, so its NULL stands for false.
+        is_hashed_exists: bool,
+        /// How many expressions run it. Each reader of a pulled-up column has a copy of that column's expression.
+        readers: usize,
+    },
+    /// Only while it is being planned.
+    Taken,
+}
+
+#[derive(Debug)]
+pub(crate) struct SubQuery {
+    pub kind: SubLinkKind,
+    pub block: Block,
+    /// The comparison with the block's output, for ANY, ALL and a row comparison.
+    pub test: Option<Expr>,
+    /// The first register of the query that holds the expression. Lower registers belong to the queries around that.
+    pub level_start: ColumnId,
+    /// For `SET (a, b) = (SELECT …)`: the registers of the updated row.
+    pub updated_row: Vec<ColumnId>,
+}
+
+/// The plan of a [`Derived`], with what it was made for.
+pub(crate) struct DerivedPath {
+    pub id: usize,
+    pub conditions: Vec<Expr>,
+    pub goal: Goal,
+    pub path: Path,
+}
+
+impl Block {
+    /// A block without clauses.
+    pub fn new(tree: JoinTree, output: Vec<ColumnId>) -> Self {
+        Block {
+            tree,
+            grouping: None,
+            window_keys: Vec::new(),
+            windows: Vec::new(),
+            projection: Vec::new(),
+            distinct: Vec::new(),
+            is_distinct_on: false,
+            sort: Vec::new(),
+            row_marks: Vec::new(),
+            limit: LimitClause::default(),
+            output,
+            is_barrier: false,
+            origin: None,
+        }
+    }
+
+    /// It neither merges, sorts nor counts the rows of its FROM.
+    pub fn is_plain(&self) -> bool {
+        let merges = self.grouping.is_some() || !self.distinct.is_empty();
+        !merges && self.windows.is_empty() && self.sort.is_empty() && !self.limit.is_present()
+    }
+
+    /// The assignments that are computed from one row, the last first.
+    pub fn row_assignments(&self) -> impl Iterator<Item = &Assignments> {
+        let group_keys = self.grouping.iter().filter(|grouping| grouping.sets.is_none());
+        [&self.projection, &self.window_keys].into_iter().chain(group_keys.map(|grouping| &grouping.inputs))
+    }
+}
+
+impl LimitClause {
+    pub fn is_present(&self) -> bool {
+        self.offset.is_some() || self.count.is_some()
+    }
+
+    /// The value of a constant LIMIT.
+    pub fn constant_count(&self) -> Option<i64> {
+        self.count.as_ref()?.as_const()?.as_i64()
+    }
+}
+
+impl Derived {
+    /// The registers of its result.
+    pub fn columns(&self) -> &[ColumnId] {
+        match self {
+            Derived::Block(block) => &block.output,
+            Derived::Set(SetOperation { columns, .. })
+            | Derived::Values(columns, _)
+            | Derived::Functions(FunctionCalls { columns, .. }) => columns,
+        }
+    }
+}
+
+impl Default for Derived {
+    fn default() -> Self {
+        Derived::Values(Vec::new(), Vec::new())
+    }
+}
+
+/// A relation without rows.
+pub(crate) fn no_rows(columns: Vec<ColumnId>) -> Node {
+    Node::new(crate::plan::NodeKind::Values(crate::plan::Values { columns, rows: Vec::new() }), Default::default())
+}

@@ -1,0 +1,107 @@
+//! The analysed query that a block was made of. The columnar engine takes queries, not blocks: it orders joins and removes
+//! correlation by itself.
+
+use std::rc::Rc;
+
+use pg::{
+    eval,
+    tree::{self, Expr, ExprKind, FromItem, Query, Relation, Var},
+};
+
+use crate::{
+    expression::{conjunction, has_subplan, try_walk},
+    plan::ColumnId,
+};
+
+/// The register of each column of a relation that has one, and the origin of a subquery.
+type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
+
+/// A query with the registers that stand for its columns.
+#[derive(Debug)]
+pub(crate) struct BlockOrigin {
+    pub query: Query,
+    /// One for each target that is no junk.
+    pub output: Vec<ColumnId>,
+    /// One for each relation of `query`.
+    pub relations: Vec<RelationOrigin>,
+}
+
+impl BlockOrigin {
+    /// A query of `columns` of those result rows that meet `conditions`. `None` if these read more than the result.
+    pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
+        let mut query = Query { write: None, ..self.query.clone() };
+        let mut wanted = columns.iter().peekable();
+        for (target, column) in query.targets.iter_mut().filter(|target| !target.junk).zip(&self.output) {
+            target.junk = wanted.next_if_eq(&column).is_none();
+        }
+        if wanted.next().is_some() || conditions.iter().any(has_subplan) {
+            return None;
+        }
+        if conditions.is_empty() {
+            return Some(query);
+        }
+        let relation =
+            Relation { columns: result_columns(&query), subquery: Some(Box::new(query)), ..tree::given(Vec::new()) };
+        let mut filter = conjunction(conditions.to_vec());
+        let to_variable = |expr: &mut Expr| {
+            let Some(column) = eval::as_column(expr) else { return Ok::<_, ()>(false) };
+            *expr = columns
+                .iter()
+                .position(|own| *own == column)
+                .and_then(|place| variable(&relation, 0, place))
+                .ok_or(())?;
+            Ok(true)
+        };
+        try_walk(&mut filter, to_variable).ok()?;
+        let targets =
+            (0..columns.len()).map(|place| variable(&relation, 0, place).map(tree::target)).collect::<Option<_>>()?;
+        Some(Query {
+            relations: vec![relation],
+            from: vec![FromItem::Relation(0)],
+            filter: Some(filter),
+            targets,
+            ..Query::default()
+        })
+    }
+
+    /// A query of `columns` of the rows of FROM and WHERE. `None` for a system column and for a register from outside.
+    pub fn join_query(&self, columns: &[ColumnId]) -> Option<Query> {
+        let Query { mut relations, from, filter, set_op: None, .. } = self.query.clone() else { return None };
+        let targets = columns
+            .iter()
+            .map(|column| self.expose(&mut relations, *column).map(tree::target))
+            .collect::<Option<_>>()?;
+        Some(Query { relations, from, filter, targets, ..Query::default() })
+    }
+
+    /// The variable for a register. A register inside of a pulled-up subquery becomes a new column of that subquery.
+    fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
+        self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
+            if let Some(place) = registers.iter().position(|own| *own == Some(column)) {
+                return variable(relation, at, place);
+            }
+            let subquery = relation.subquery.as_deref_mut()?;
+            subquery.targets.push(tree::target(inner.as_ref()?.expose(&mut subquery.relations, column)?));
+            relation.columns = result_columns(subquery);
+            variable(relation, at, relation.columns.len() - 1)
+        })
+    }
+}
+
+fn result_columns(query: &Query) -> Vec<tree::Column> {
+    query
+        .targets
+        .iter()
+        .filter(|target| !target.junk)
+        .map(|target| tree::column("", target.expr.ty, target.expr.typmod))
+        .collect()
+}
+
+/// The column at `place` of the relation at `at`, both from 0.
+fn variable(relation: &Relation, at: usize, place: usize) -> Option<Expr> {
+    let (column, attnum) = (relation.columns.get(place)?, i16::try_from(place + 1).ok()?);
+    Some(Expr {
+        typmod: column.typmod,
+        ..Expr::new(ExprKind::Var(Var { relation: at, attnum, levels_up: 0 }), column.ty)
+    })
+}

@@ -1,0 +1,96 @@
+//! Outer joins whose NULL-extended rows a condition above rejects, or alone accepts (PostgreSQL's `reduce_outer_joins`).
+//!
+//! ```text
+//!   a LEFT JOIN b ON … WHERE b.x = 1                   →   a JOIN b
+//!   a LEFT JOIN b ON b.x = a.x WHERE b.x IS NULL       →   a ANTI JOIN b
+//! ```
+
+use pg::{
+    eval::as_column,
+    tree::{Expr, ExprKind},
+};
+
+use super::{each_part, inner_join, outer_join, tree_columns, with_placeholders};
+use crate::{
+    expression::{Columns, rejects_null},
+    join::JoinTree,
+    plan::{ColumnId, JoinType},
+};
+
+/// Reduces the joins of a tree whose conditions are folded and split at AND.
+pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
+    reduce(tree, &[], &[])
+}
+
+/// A row of `tree` counts only where `strict` hold. `exact` hold too, and no outer join stands between them and the tree.
+fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
+    match tree {
+        JoinTree::Inner { items, mut conditions } => {
+            let (strict, exact) = (extended(strict, &conditions), extended(exact, &conditions));
+            let items: Vec<_> = items.into_iter().map(|item| reduce(item, &strict, &exact)).collect();
+            let always_null = anti_joined_columns(&items);
+            conditions
+                .retain(|condition| !tested_for_null(condition).is_some_and(|known| always_null.contains(&known)));
+            inner_join(items, conditions)
+        }
+        JoinTree::Project { input, columns } => with_placeholders(reduce(*input, strict, exact), columns),
+        JoinTree::Outer { mut join_type, mut left, mut right, conditions } => {
+            if join_type == JoinType::Full && is_required(&right, strict) {
+                (join_type, left, right) = (JoinType::Left, right, left);
+            } else if join_type == JoinType::Full && is_required(&left, strict) {
+                join_type = JoinType::Left;
+            }
+            if join_type == JoinType::Left && is_required(&right, strict) {
+                return reduce(JoinTree::Inner { items: vec![*left, *right], conditions }, strict, exact);
+            }
+            if join_type == JoinType::Left && is_excluded(&right, &conditions, exact) {
+                join_type = JoinType::Anti;
+            }
+            let own = extended(&[], &conditions);
+            let (left, right) = match join_type {
+                JoinType::Full => (reduce(*left, &[], &[]), reduce(*right, &[], &[])),
+                JoinType::Semi => (reduce(*left, &extended(strict, &conditions), exact), reduce(*right, &own, &[])),
+                _ => (reduce(*left, strict, exact), reduce(*right, &own, &[])),
+            };
+            outer_join(join_type, left, right, conditions)
+        }
+        leaf => leaf,
+    }
+}
+
+fn extended<'e>(above: &[&'e Expr], own: &'e [Expr]) -> Vec<&'e Expr> {
+    above.iter().copied().chain(own).collect()
+}
+
+/// No row passes in which `side` is NULL-extended.
+fn is_required(side: &JoinTree, conditions: &[&Expr]) -> bool {
+    let columns = tree_columns(side);
+    conditions.iter().any(|condition| rejects_null(condition, &|column| columns.contains(&column)))
+}
+
+/// No row passes in which `side` has matched by `on`.
+fn is_excluded(side: &JoinTree, on: &[Expr], conditions: &[&Expr]) -> bool {
+    conditions.iter().filter_map(|condition| tested_for_null(condition)).any(|tested| {
+        on.iter().any(|on| rejects_null(on, &|column| column == tested)) && tree_columns(side).contains(&tested)
+    })
+}
+
+/// The register of `register IS NULL`. A row of NULLs passes that test without being NULL.
+fn tested_for_null(condition: &Expr) -> Option<ColumnId> {
+    match &condition.kind {
+        ExprKind::NullTest(operand, true) if !pg::operators::is_row_type(operand.ty) => as_column(operand),
+        _ => None,
+    }
+}
+
+fn anti_joined_columns(items: &[JoinTree]) -> Columns {
+    let mut columns = Columns::new();
+    for item in items {
+        each_part(item, &mut |part| {
+            if let JoinTree::Outer { join_type: JoinType::Anti, right, .. } = part {
+                columns.extend(tree_columns(right));
+            }
+        });
+    }
+    columns
+}

@@ -1,0 +1,89 @@
+//! Building and searching join trees.
+
+use pg::tree::Expr;
+
+use crate::{
+    access::TableRelation,
+    expression::{Assignments, Columns},
+    join::{DerivedRelation, DerivedSource, JoinTree},
+    plan::{ColumnId, JoinType, Node},
+};
+
+/// An inner join, merged with the inner joins among its items. Their conditions come first.
+pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, own: Vec<Expr>) -> JoinTree {
+    let (mut items, mut conditions) = (Vec::new(), Vec::new());
+    for (more_items, more_conditions) in parts.into_iter().map(into_items) {
+        items.extend(more_items);
+        conditions.extend(more_conditions);
+    }
+    conditions.extend(own);
+    if items.len() == 1 && conditions.is_empty() { items.remove(0) } else { JoinTree::Inner { items, conditions } }
+}
+
+/// The items and conditions of a tree that is taken as an inner join.
+pub(crate) fn into_items(tree: JoinTree) -> (Vec<JoinTree>, Vec<Expr>) {
+    match tree {
+        JoinTree::Inner { items, conditions } => (items, conditions),
+        other => (vec![other], Vec::new()),
+    }
+}
+
+/// [`into_items`] by reference.
+pub(crate) fn items_of(tree: &JoinTree) -> (&[JoinTree], &[Expr]) {
+    match tree {
+        JoinTree::Inner { items, conditions } => (items, conditions),
+        other => (std::slice::from_ref(other), &[]),
+    }
+}
+
+/// One row without columns.
+pub(crate) fn one_row() -> JoinTree {
+    JoinTree::Inner { items: Vec::new(), conditions: Vec::new() }
+}
+
+pub(crate) fn take_tree(tree: &mut JoinTree) -> JoinTree {
+    std::mem::replace(tree, one_row())
+}
+
+pub(crate) fn outer_join(join_type: JoinType, left: JoinTree, right: JoinTree, conditions: Vec<Expr>) -> JoinTree {
+    JoinTree::Outer { join_type, left: Box::new(left), right: Box::new(right), conditions }
+}
+
+/// Adds placeholders to a tree.
+pub(crate) fn with_placeholders(input: JoinTree, columns: Assignments) -> JoinTree {
+    if columns.is_empty() { input } else { JoinTree::Project { input: Box::new(input), columns } }
+}
+
+/// A relation whose plan is known.
+pub(crate) fn planned_relation(node: Node, columns: Vec<ColumnId>, outer_columns: Vec<ColumnId>) -> JoinTree {
+    let source = DerivedSource::Node(node);
+    JoinTree::Derived(DerivedRelation { source, columns, outer_columns, is_volatile: false, unique_keys: Vec::new() })
+}
+
+/// Visits a tree and all its parts.
+pub(crate) fn each_part<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinTree)) {
+    visit(tree);
+    match tree {
+        JoinTree::Inner { items, .. } => items.iter().for_each(|item| each_part(item, visit)),
+        JoinTree::Outer { left, right, .. } => [left, right].into_iter().for_each(|side| each_part(side, visit)),
+        JoinTree::Project { input, .. } => each_part(input, visit),
+        JoinTree::Table(_) | JoinTree::System(_) | JoinTree::Derived(_) => {}
+    }
+}
+
+/// The registers that a tree assigns.
+pub(crate) fn tree_columns(tree: &JoinTree) -> Columns {
+    let mut all = Vec::new();
+    each_part(tree, &mut |part| match part {
+        JoinTree::Table(table) => all.extend(table_columns(table)),
+        JoinTree::System(scan) => all.extend(scan.columns.iter().map(|(column, _)| *column)),
+        JoinTree::Derived(relation) => all.extend(&relation.columns),
+        JoinTree::Project { columns, .. } => all.extend(columns.iter().map(|(column, _)| *column)),
+        JoinTree::Inner { .. } | JoinTree::Outer { .. } => {}
+    });
+    all.into_iter().collect()
+}
+
+pub(crate) fn table_columns(table: &TableRelation) -> impl Iterator<Item = ColumnId> {
+    table.columns.iter().map(|(column, _)| *column)
+}

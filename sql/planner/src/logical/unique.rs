@@ -1,0 +1,66 @@
+//! Sets of registers in which no two rows of a relation are equal. An empty set says that there is one row at most.
+
+use super::{Block, Derived, SetOperator};
+use crate::{
+    access::TableRelation,
+    expression::returns_set,
+    join::JoinTree,
+    plan::{ColumnId, ScanColumn, SortKey},
+};
+
+/// The registers of a unique key, by the positions of its columns. `None` if children may repeat a key.
+fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
+    // The key of a partitioned table may have been made with ONLY, so that no partition enforces it.
+    if !relation.only && relation.table.family.has_others_rows() {
+        return None;
+    }
+    let register = |at| relation.columns.iter().find(|(_, column)| *column == ScanColumn::Column(at));
+    positions.map(|at| Some(register(at)?.0)).collect()
+}
+
+/// The primary key, which is never NULL.
+pub(crate) fn primary_key(relation: &TableRelation) -> Option<Vec<ColumnId>> {
+    key_columns(relation, relation.table.key.iter().copied())
+}
+
+/// The keys of a tree that holds one relation. Rows with a NULL in a key may repeat.
+pub(crate) fn tree_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
+    match tree {
+        JoinTree::Table(relation) => {
+            let indexes = relation.table.public_indexes().filter(|index| index.is_strict());
+            let keys = indexes.filter_map(|index| key_columns(relation, index.columns.iter().map(|key| key.at)));
+            keys.chain(primary_key(relation)).collect()
+        }
+        JoinTree::Derived(relation) => relation.unique_keys.clone(),
+        JoinTree::Project { input, .. } => tree_keys(input),
+        JoinTree::Inner { items, .. } if items.is_empty() => vec![Vec::new()],
+        JoinTree::Inner { items, .. } if items.len() == 1 => tree_keys(&items[0]),
+        _ => Vec::new(),
+    }
+}
+
+fn registers(keys: &[SortKey]) -> Vec<ColumnId> {
+    keys.iter().map(|key| key.column).collect()
+}
+
+fn block_keys(block: &Block) -> Vec<Vec<ColumnId>> {
+    if !block.limit.with_ties && block.limit.constant_count().is_some_and(|count| count <= 1) {
+        return vec![Vec::new()];
+    }
+    if block.projection.iter().chain(&block.window_keys).any(|(_, expr)| returns_set(expr)) {
+        return Vec::new();
+    }
+    let groups = block.grouping.iter().filter(|grouping| grouping.sets.is_none()).map(|grouping| &grouping.keys);
+    groups.chain(Some(&block.distinct).filter(|keys| !keys.is_empty())).map(|keys| registers(keys)).collect()
+}
+
+/// The keys among the columns of a relation that is no table.
+pub(crate) fn derived_keys(derived: &Derived) -> Vec<Vec<ColumnId>> {
+    let mut keys = match derived {
+        Derived::Block(block) => block_keys(block),
+        Derived::Set(set) if !set.all && !matches!(set.kind, SetOperator::Recursive(_)) => vec![registers(&set.keys)],
+        _ => Vec::new(),
+    };
+    keys.retain(|key| key.iter().all(|column| derived.columns().contains(column)));
+    keys
+}

@@ -1,0 +1,114 @@
+//! Which registers a part of a statement reads and assigns.
+
+use pg::tree::Expr;
+
+use super::{Block, Derived, SetOperator, each_part, tree_columns};
+use crate::{
+    cost::Estimator,
+    expression::{Assignments, Columns},
+    join::JoinTree,
+    plan::{ColumnId, SortKey},
+};
+
+/// The sum of the parts that were added.
+pub(crate) struct Usage<'e> {
+    estimator: &'e Estimator,
+    pub read: Columns,
+    pub assigned: Columns,
+    /// Some part calls a volatile function or locks rows.
+    pub is_volatile: bool,
+}
+
+impl<'e> Usage<'e> {
+    pub fn new(estimator: &'e Estimator) -> Self {
+        Usage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
+    }
+
+    /// The registers that come from outside.
+    pub fn outer_columns(&self) -> Vec<ColumnId> {
+        self.read.difference(&self.assigned).copied().collect()
+    }
+
+    pub fn reads_any(&self, columns: &Columns) -> bool {
+        !self.read.is_disjoint(columns)
+    }
+
+    pub fn exprs<'x>(&mut self, exprs: impl IntoIterator<Item = &'x Expr>) -> &mut Self {
+        for expr in exprs {
+            self.read.extend(self.estimator.columns(expr));
+            self.is_volatile |= self.estimator.is_volatile(expr);
+        }
+        self
+    }
+
+    pub fn assignments(&mut self, assignments: &Assignments) -> &mut Self {
+        self.assigned.extend(assignments.iter().map(|(column, _)| *column));
+        self.exprs(assignments.iter().map(|(_, expr)| expr))
+    }
+
+    fn keys(&mut self, keys: &[SortKey]) -> &mut Self {
+        self.read.extend(keys.iter().map(|key| key.column));
+        self
+    }
+
+    pub fn trees<'t>(&mut self, trees: impl IntoIterator<Item = &'t JoinTree>) -> &mut Self {
+        for tree in trees {
+            self.assigned.extend(tree_columns(tree));
+            each_part(tree, &mut |part| _ = self.tree_part(part));
+        }
+        self
+    }
+
+    fn tree_part(&mut self, part: &JoinTree) -> &mut Self {
+        match part {
+            JoinTree::Table(table) => {
+                let sample = table.sample.iter().flat_map(|sample| sample.seed.iter().chain([&sample.percentage]));
+                self.exprs(&table.security).exprs(sample.map(|argument| argument.expr()))
+            }
+            JoinTree::System(_) => self,
+            JoinTree::Derived(relation) => {
+                self.read.extend(&relation.outer_columns);
+                self.is_volatile |= relation.is_volatile;
+                self
+            }
+            JoinTree::Inner { conditions, .. } | JoinTree::Outer { conditions, .. } => self.exprs(conditions),
+            JoinTree::Project { columns, .. } => self.assignments(columns),
+        }
+    }
+
+    /// Adds what a block does above its joins, without its output.
+    pub fn clauses(&mut self, block: &Block) -> &mut Self {
+        if let Some(grouping) = &block.grouping {
+            self.assignments(&grouping.inputs)
+                .keys(&grouping.keys)
+                .assignments(&grouping.calls)
+                .exprs(&grouping.having);
+            self.assigned.extend(grouping.sets.iter().flat_map(|sets| &sets.groupings).map(|(column, _)| *column));
+        }
+        for window in &block.windows {
+            self.keys(&window.partition).keys(&window.order).assignments(&window.calls);
+            self.exprs(&window.frame.start).exprs(&window.frame.end);
+        }
+        self.is_volatile |= !block.row_marks.is_empty();
+        self.assignments(&block.window_keys).assignments(&block.projection);
+        self.keys(&block.distinct).keys(&block.sort).exprs(&block.limit.offset).exprs(&block.limit.count)
+    }
+
+    pub fn block(&mut self, block: &Block) -> &mut Self {
+        self.trees([&block.tree]).clauses(block)
+    }
+
+    pub fn derived(&mut self, derived: &Derived) -> &mut Self {
+        match derived {
+            Derived::Block(block) => self.block(block),
+            Derived::Set(set) => {
+                if let SetOperator::Recursive(work_table) = set.kind {
+                    self.assigned.insert(work_table);
+                }
+                set.inputs.iter().fold(self, |usage, input| usage.block(input))
+            }
+            Derived::Values(_, rows) => self.exprs(rows.iter().flatten()),
+            Derived::Functions(functions) => self.exprs(functions.calls.iter().map(|(call, _)| call)),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The clauses that read a written row: ON CONFLICT, policies, check options and RETURNING.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    RowCheck, Value, eval, oid,
+    tree::{Expr, ExprKind, FromItem, Query, Var},
+};
+
+use super::WritePlanner;
+use crate::plan::{OnConflict, Returning, RowColumn, RowConditions, RowRegisters, Scalar};
+
+/// `pg_attribute.attnum` of system columns.
+pub(super) const CTID: i16 = -1;
+const XMAX: i16 = -4;
+pub(super) const TABLE_OID: i16 = -6;
+
+/// The columns of a new row that do not simply keep their values. `values` are the planned targets of `query`.
+pub(super) fn assignments(query: &Query, values: Vec<Expr>, width: usize) -> Vec<(usize, Scalar)> {
+    let is_kept = |at: usize| {
+        query.targets[at].expr.kind == ExprKind::Var(Var { relation: 0, attnum: at as i16 + 1, levels_up: 0 })
+    };
+    let changed = values.into_iter().take(width).enumerate().filter(|(at, _)| !is_kept(*at));
+    changed.map(|(at, value)| (at, Scalar::new(value))).collect()
+}
+
+/// The attribute numbers that a clause reads of one of its relations.
+fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
+    let mut read = BTreeSet::new();
+    for (expr, depth) in clause.all_exprs(0) {
+        expr.find(depth, &mut |part, depth| {
+            if let ExprKind::Var(var) = part.kind
+                && (var.relation, var.levels_up) == (relation, depth)
+            {
+                read.insert(var.attnum);
+            }
+            None::<()>
+        });
+    }
+    read
+}
+
+impl WritePlanner<'_, '_> {
+    /// New registers for what a clause reads of one of its relations, and the same as expressions by attribute number.
+    /// `table_oid` is the number under which it reads `tableoid`.
+    fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
+        let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
+        let own = (1..).zip(columns).map(|(attnum, column)| {
+            (attnum, RowColumn::Column(attnum as usize - 1), column.name.as_str(), column.ty, column.typmod)
+        });
+        let system = [
+            (table_oid, RowColumn::TableOid, "tableoid", oid::OID, -1),
+            (CTID, RowColumn::Ctid, "ctid", oid::TID, -1),
+            (XMAX, RowColumn::Xmax, "xmax", oid::XID, -1),
+        ];
+        let alias = if relation == 0 { &self.relation.alias } else { "excluded" };
+        let (mut registers, mut exprs) = (Vec::new(), BTreeMap::new());
+        for (attnum, column, name, type_oid, typmod) in own.chain(system) {
+            if read.contains(&attnum) || (read.contains(&0) && matches!(column, RowColumn::Column(_))) {
+                let register = self.planner.state().named_column(type_oid, alias, name);
+                registers.push((register, column));
+                exprs.insert(attnum, eval::column(register, type_oid, typmod));
+            }
+        }
+        (registers, exprs)
+    }
+
+    /// rupg numbers `tableoid` and the `carried` values of other relations like further columns of the written row.
+    pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
+        let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
+        let next = clause.relations[0].columns.len() as i16 + 1;
+        let (table_oid, first_carried) =
+            match self.has_table_oid() || (carried.is_empty() && attributes_read(clause, 0).contains(&next)) {
+                true => (next, next + 1),
+                false => (TABLE_OID, next),
+            };
+        let (row, mut exprs) = self.row(clause, 0, table_oid);
+        exprs.extend((first_carried..).zip(carried));
+        let targets = self.planner.plan_clause(clause, vec![exprs])?.targets.into_iter();
+        let columns = targets.map(|value| (self.planner.state().new_column(value.ty), Scalar::new(value))).collect();
+        Ok(Some(Returning { row, columns }))
+    }
+
+    pub(super) fn on_conflict(&mut self) -> SqlResult<Option<OnConflict>> {
+        let Some(conflict) = &self.write.on_conflict else { return Ok(None) };
+        let Some(update) = &conflict.update else { return Ok(Some(OnConflict::Nothing)) };
+        let mut query = self.without_checks(update).clone();
+        let (&[_, FromItem::Relation(proposed)], None) = (&query.from[..], conflict.select) else {
+            return Err(SqlError::unsupported("ON CONFLICT DO SELECT"));
+        };
+        // A column that keeps its value needs no register.
+        let values = query.targets.iter().map(|target| target.expr.clone()).collect();
+        let assigned = Vec::from_iter(assignments(&query, values, self.write.width).into_iter().map(|(at, _)| at));
+        for (_, target) in query.targets.iter_mut().enumerate().filter(|(at, _)| !assigned.contains(at)) {
+            target.expr.kind = ExprKind::Const(Value::Null);
+        }
+        let mut rows = vec![BTreeMap::new(); query.relations.len()];
+        let (existing, excluded);
+        (existing, rows[0]) = self.row(&query, 0, TABLE_OID);
+        (excluded, rows[proposed]) = self.row(&query, proposed, TABLE_OID);
+        let clause = self.planner.plan_clause(&query, rows)?;
+        let assignments = assigned.into_iter().map(|at| (at, Scalar::new(clause.targets[at].clone()))).collect();
+        Ok(Some(OnConflict::Update { existing, excluded, condition: clause.filter.map(Scalar::new), assignments }))
+    }
+
+    pub(super) fn policies(&mut self, query: &Query) -> SqlResult<Vec<(RowCheck, RowConditions)>> {
+        let mut policies = Vec::new();
+        for check in [RowCheck::Inserted, RowCheck::Updated, RowCheck::BeforeUpdate, RowCheck::BeforeDelete] {
+            let Some(clause) = check.of(query) else { continue };
+            policies.push((check, self.conditions(clause, clause.targets.iter().map(|target| &target.name))?));
+        }
+        Ok(policies)
+    }
+
+    pub(super) fn view_checks(&mut self) -> SqlResult<Option<RowConditions>> {
+        self.write.view_check.as_ref().map(|check| self.conditions(&check.query, check.views.iter())).transpose()
+    }
+
+    fn conditions<'n>(&mut self, clause: &Query, names: impl Iterator<Item = &'n String>) -> SqlResult<RowConditions> {
+        let (row, exprs) = self.row(clause, 0, TABLE_OID);
+        let conditions = self.planner.plan_clause(clause, vec![exprs])?.targets.into_iter().map(Scalar::new);
+        Ok(RowConditions { row, conditions: names.cloned().zip(conditions).collect() })
+    }
+}

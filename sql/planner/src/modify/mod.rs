@@ -1,0 +1,215 @@
+//! Plans writes and row locks. The joins below them are planned like those of any query.
+//!
+//! rupg describes a write as a query whose targets are, in this order:
+//!
+//! ```text
+//!   INSERT   new row
+//!   UPDATE   new row, what RETURNING reads of other relations, [tableoid], row id        a view has its old row for the last two
+//!   DELETE   [old row, what RETURNING reads of other relations], [tableoid], row id
+//!   MERGE    old row, [tableoid], row id, a marker, what the WHEN clauses read of the source
+//! ```
+
+mod clause;
+mod relation;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    WriteKind,
+    tree::{Expr, MatchKind, MergeCommand, Query, WriteClause},
+};
+
+use crate::{
+    access::TableRelation,
+    cost,
+    plan::{
+        Branch, ColumnId, LockRows, LockedTable, ModifyTable, Node, NodeKind, OldRow, RecheckStep, ResultRelation,
+        RowIdentity, Scalar, ScanColumn, WriteAction, WriteCommand,
+    },
+    source::{QueryPlanner, RowMark, WriteSource},
+    state::PlannerState,
+};
+
+/// Microseconds to lock one row of a batch.
+const LOCK_COST: f64 = 3.0;
+/// Microseconds to write one row into the transaction.
+const WRITE_COST: f64 = 5.0;
+
+/// One write while it is planned.
+struct WritePlanner<'p, 'a> {
+    planner: &'p mut dyn QueryPlanner<'a>,
+    write: &'p WriteClause,
+    relation: Arc<ResultRelation>,
+}
+
+/// The input of a write, and what is done with its rows.
+struct WriteInput {
+    node: Node,
+    old_row: OldRow,
+    recheck: Vec<RecheckStep>,
+    actions: Vec<WriteAction>,
+    /// What RETURNING reads of other relations.
+    carried: Vec<Expr>,
+}
+
+/// Plans a query that has a write. The branch's columns are those of RETURNING.
+pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResult<Branch> {
+    let write = query.write.as_ref().ok_or_else(|| SqlError::internal("a query was planned as a write"))?;
+    let relation = Arc::new(relation::resolve(planner.state(), query, write)?);
+    let effects = relation::effects(planner.state(), &relation)?;
+    planner.state().request.runtime.activate();
+    let mut planner = WritePlanner { planner, write, relation };
+    let rows = planner.without_checks(query);
+    let WriteInput { node: input, old_row, recheck, actions, carried } =
+        match write.kind == WriteKind::Insert || write.instead {
+            true => planner.computed_input(rows)?,
+            false => planner.stored_input(rows)?,
+        };
+    let returning = planner.returning(carried)?;
+    let columns = returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column).collect();
+    let estimate =
+        cost::per_row(input.estimate, WRITE_COST, if returning.is_some() { input.estimate.rows } else { 0.0 });
+    let modify = ModifyTable {
+        input,
+        kind: write.kind,
+        old_row,
+        recheck,
+        actions,
+        on_conflict: planner.on_conflict()?,
+        policies: planner.policies(query)?,
+        view_checks: planner.view_checks()?,
+        returning,
+        effects,
+        relation: planner.relation,
+    };
+    Ok(Branch { node: Node::new(NodeKind::ModifyTable(modify), estimate), columns })
+}
+
+impl WritePlanner<'_, '_> {
+    /// rupg wraps new rows in a query that computes generated columns and checks. These belong behind the BEFORE triggers.
+    fn without_checks<'q>(&self, query: &'q Query) -> &'q Query {
+        let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
+        let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());
+        match &query.relations[..] {
+            [only] if may_wrap && only.oid == 0 && only.name == self.write.name && query.filter.is_none() => {
+                only.subquery.as_deref().unwrap_or(query)
+            }
+            _ => query,
+        }
+    }
+
+    /// Rows say which table they are in.
+    fn has_table_oid(&self) -> bool {
+        self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
+    }
+
+    /// INSERT, and any write to a view: nothing is locked, so the input computes all values.
+    fn computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
+        let Branch { node, mut columns } = self.planner.plan_rows(query)?;
+        let (kind, state) = (self.write.kind, self.planner.state());
+        let width = query
+            .relations
+            .first()
+            .filter(|_| kind == WriteKind::Delete)
+            .map_or(self.write.width, |view| view.columns.len());
+        let old_row = match kind {
+            WriteKind::Insert => OldRow::None,
+            _ => OldRow::View(columns.split_off(columns.len().saturating_sub(width))),
+        };
+        let mut exprs = columns.into_iter().map(|column| state.column_expr(column));
+        let values = Vec::from_iter(exprs.by_ref().take(width).map(Scalar::new));
+        let command = match kind {
+            WriteKind::Insert => WriteCommand::Insert(values),
+            WriteKind::Update => WriteCommand::Update(values.into_iter().enumerate().collect()),
+            WriteKind::Delete => WriteCommand::Delete,
+            WriteKind::Merge => return Err(SqlError::unsupported("MERGE into a view")),
+        };
+        let actions = vec![WriteAction { is_matched: kind != WriteKind::Insert, condition: None, command }];
+        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, carried: exprs.collect() })
+    }
+
+    fn stored_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
+        let WriteSource { node, mut targets, table, recheck } = self.planner.plan_source(query, 0)?;
+        let (width, identity) = (table.table.visible().count(), 1 + usize::from(self.has_table_oid()));
+        let mut carried = targets.split_off(width.min(targets.len()));
+        let only = |command| vec![WriteAction { is_matched: true, condition: None, command }];
+        let actions = match self.write.kind {
+            WriteKind::Merge => self.merge_actions(&table, targets, carried.drain(..).skip(identity + 1).collect())?,
+            WriteKind::Update => only(WriteCommand::Update(clause::assignments(query, targets, width))),
+            _ => only(WriteCommand::Delete),
+        };
+        carried.truncate(carried.len().saturating_sub(identity));
+        let (value, may_repeat) = (register(&table, ScanColumn::RowValue)?, query.relations.len() > 1);
+        Ok(WriteInput {
+            node,
+            old_row: OldRow::Stored { row: row_identity(table)?, value, may_repeat },
+            recheck,
+            actions,
+            carried,
+        })
+    }
+
+    fn merge_actions(
+        &mut self,
+        table: &TableRelation,
+        old: Vec<Expr>,
+        source: Vec<Expr>,
+    ) -> SqlResult<Vec<WriteAction>> {
+        let (write, mut actions) = (self.write, Vec::new());
+        let mut rows = [old, source].map(|row| BTreeMap::from_iter((1..).zip(row)));
+        for (attnum, column) in [(clause::TABLE_OID, ScanColumn::TableOid), (clause::CTID, ScanColumn::Ctid)] {
+            rows[0].insert(attnum, self.planner.state().column_expr(register(table, column)?));
+        }
+        for when in write.merge.iter().flat_map(|merge| &merge.clauses) {
+            if when.kind == MatchKind::NotMatchedBySource || write.returning.is_some() {
+                return Err(SqlError::unsupported("MERGE with NOT MATCHED BY SOURCE or RETURNING"));
+            }
+            let query = self.without_checks(&when.query);
+            let clause = self.planner.plan_clause(query, rows.to_vec())?;
+            let command = match when.command {
+                MergeCommand::Insert => WriteCommand::Insert(clause.targets.into_iter().map(Scalar::new).collect()),
+                MergeCommand::Update => WriteCommand::Update(clause::assignments(query, clause.targets, write.width)),
+                MergeCommand::Delete => WriteCommand::Delete,
+                MergeCommand::Nothing => WriteCommand::Nothing,
+            };
+            actions.push(WriteAction {
+                is_matched: when.kind == MatchKind::Matched,
+                condition: clause.filter.map(Scalar::new),
+                command,
+            });
+        }
+        Ok(actions)
+    }
+}
+
+/// Puts the locks of a query block above its sorted rows.
+pub(crate) fn lock_rows(
+    state: &mut PlannerState<'_>,
+    input: Node,
+    marks: Vec<RowMark>,
+    recheck: Vec<RecheckStep>,
+) -> SqlResult<Node> {
+    let locked = |RowMark { table, strength, wait }| {
+        if table.table.family.materialized.is_some() {
+            let message = format!("cannot lock rows in materialized view \"{}\"", table.table.name);
+            return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        let members = relation::members(state, &table.table, !table.only).collect();
+        Ok(LockedTable { row: row_identity(table)?, members, strength, wait })
+    };
+    let tables = marks.into_iter().map(locked).collect::<SqlResult<Vec<_>>>()?;
+    let estimate = cost::per_row(input.estimate, LOCK_COST * tables.len() as f64, input.estimate.rows);
+    let is_batched = !relation::function_effects(state).is_volatile;
+    Ok(Node::new(NodeKind::LockRows(LockRows { input, tables, recheck, is_batched }), estimate))
+}
+
+fn row_identity(table: TableRelation) -> SqlResult<RowIdentity> {
+    let (key, table_oid) = (register(&table, ScanColumn::RowKey)?, register(&table, ScanColumn::TableOid)?);
+    Ok(RowIdentity { table: table.table, key, table_oid, columns: table.columns })
+}
+
+fn register(table: &TableRelation, wanted: ScanColumn) -> SqlResult<ColumnId> {
+    let found = table.columns.iter().find(|(_, column)| *column == wanted);
+    found.map(|(register, _)| *register).ok_or_else(|| SqlError::internal(format!("a locked table has no {wanted:?}")))
+}

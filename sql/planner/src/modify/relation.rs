@@ -1,0 +1,123 @@
+//! Finds the tables and triggers of a write, and what their functions can see of it.
+
+use std::sync::{Arc, OnceLock};
+
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+};
+use pg::{
+    Event, Operation, WriteKind,
+    oids::{object_of, oid_of},
+    tree::{self, MergeCommand, Query, Volatility, WriteClause},
+};
+use table::{expression::Check, write::locking::unique_columns};
+
+use crate::{
+    plan::{Effects, ResultRelation, StatementTriggers},
+    state::PlannerState,
+};
+
+const ROW_OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operation::Delete];
+
+/// The tables that store the rows of `table`, with their oids. Without `descends` that is only the table itself.
+pub(super) fn members<'a>(
+    state: &'a PlannerState<'_>,
+    table: &'a Table,
+    descends: bool,
+) -> impl Iterator<Item = (u32, Table)> + use<'a> {
+    let all = if descends { state.request.catalog.descendants(table.id) } else { vec![table] };
+    all.into_iter()
+        .filter(|table| table.family.partitioned_by.is_none())
+        .map(|table| (oid_of(table.id), Arc::clone(table)))
+}
+
+/// 42809 for a materialized view, 0A000 for a system table.
+pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClause) -> SqlResult<ResultRelation> {
+    let names = state.request.statement.names();
+    let stored = || state.find_table(write.table).ok_or_else(|| SqlError::unsupported("a change of a system table"));
+    let table = (!write.instead).then(stored).transpose()?;
+    table.iter().try_for_each(|table| table.check_changeable())?;
+    let members =
+        table.iter().flat_map(|table| members(state, table, write.inherit || table.family.partitioned_by.is_some()));
+    let updated = Vec::from_iter(write.updated.iter().filter_map(|attnum| usize::try_from(attnum - 1).ok()));
+    let events = operations(write).into_iter().map(|operation| Event {
+        relation: write.table,
+        operation,
+        updated: updated.clone(),
+    });
+    let inferred = write.on_conflict.as_ref().filter(|conflict| !conflict.all);
+    let mut scanned =
+        std::iter::successors(query.relations.first(), |outer| outer.subquery.as_ref()?.relations.first());
+    let scanned = scanned.find(|relation| relation.oid == write.table && write.kind != WriteKind::Insert);
+    Ok(ResultRelation {
+        oid: write.table,
+        schema: names.relation(write.table).map(|(schema, _)| schema.to_owned()).unwrap_or_default(),
+        name: write.name.clone(),
+        alias: write.alias.clone().or_else(|| Some(scanned?.name.clone())).unwrap_or_else(|| write.name.clone()),
+        operations: events.map(|event| StatementTriggers::new(names, &event)).collect::<SqlResult<_>>()?,
+        arbiters: inferred.map(|conflict| conflict.arbiters.iter().map(|at| write.unique[*at].name.clone()).collect()),
+        names: Arc::clone(names),
+        members: members.map(|(oid, table)| (oid, (table, OnceLock::new()))).collect(),
+        updated,
+        table,
+    })
+}
+
+fn operations(write: &WriteClause) -> Vec<Operation> {
+    let Some(merge) = &write.merge else {
+        let updates = write.on_conflict.iter().filter(|conflict| conflict.update.is_some());
+        return [write.kind.into()].into_iter().chain(updates.map(|_| Operation::Update)).collect();
+    };
+    let all = [MergeCommand::Insert, MergeCommand::Update, MergeCommand::Delete].into_iter().zip(ROW_OPERATIONS);
+    all.filter(|(command, _)| merge.clauses.iter().any(|when| when.command == *command))
+        .map(|(_, operation)| operation)
+        .collect()
+}
+
+/// The effects of the functions anywhere in the statement.
+pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
+    state.request.runtime.activate();
+    let mut effects = Effects::default();
+    for oid in &state.request.statement.query().funcs {
+        let (volatility, asks) =
+            tree::function(*oid).map_or((Volatility::Volatile, true), |known| (known.volatility, known.asks));
+        let (is_volatile, is_users) = (volatility == Volatility::Volatile, asks && object_of(*oid).is_some());
+        effects.is_volatile |= is_volatile;
+        effects.calls_users |= is_users;
+        effects.is_observed |= is_volatile && is_users;
+    }
+    effects
+}
+
+/// The same with the triggers and constraints of a relation.
+pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> SqlResult<Effects> {
+    let mut effects = function_effects(state);
+    effects.has_triggers = relation.operations.iter().any(|of| !of.before.is_empty() || !of.after.is_empty());
+    let Some(named) = &relation.table else { return Ok(Effects { has_triggers: true, is_observed: true, ..effects }) };
+    let does = |operation| relation.operations.iter().any(|of| of.operation == operation);
+    // A row that moves to another partition is deleted and inserted.
+    let may_move = does(Operation::Update) && named.family.partitioned_by.is_some();
+    let assigned = Vec::from_iter(relation.updated.iter().filter_map(|at| Some(&named.visible().nth(*at)?.1.name)));
+    for table in relation.tables() {
+        let may_change = |at: usize| {
+            may_move || assigned.contains(&&table.columns[at].name) || table.columns[at].generated.is_some()
+        };
+        let foreign = table.foreign_keys.iter().flat_map(|key| &key.columns);
+        let changes_keys = table.key.iter().chain(foreign).copied().chain(unique_columns(table)).any(may_change);
+        effects.queues_events |= does(Operation::Delete) && !table.family.referrers.is_empty();
+        effects.queues_events |=
+            does(Operation::Update) && changes_keys && (table.is_linked() || table.checks_new_rows());
+        if !state.request.catalog.has_triggers(table.id) && !table.family.callable.has_session_expression() {
+            continue;
+        }
+        let member = relation.member(oid_of(table.id))?;
+        effects.is_observed |= member.target.checks.iter().any(Check::sees_writes);
+        for operation in ROW_OPERATIONS.into_iter().filter(|operation| may_move || does(*operation)) {
+            let triggers = member.triggers(operation);
+            effects.has_triggers |= !triggers.before.is_empty() || !triggers.after.is_empty();
+            effects.is_observed |= !triggers.before.is_empty();
+        }
+    }
+    Ok(effects)
+}

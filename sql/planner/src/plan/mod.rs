@@ -1,0 +1,98 @@
+//! Plans: what the planner makes, the plan cache keeps, EXPLAIN shows and the executor runs.
+//!
+//! A plan is immutable and `Send + Sync`. Every value that passes between nodes has a [`ColumnId`], unique in the plan. An execution
+//! has one register for each id: a node yields a row by assigning its registers, and an expression reads them. So a join copies
+//! nothing, and a correlated subquery or the inner side of a nested loop needs no parameters: it reads the outer registers.
+
+mod columnar;
+mod modify;
+mod node;
+mod recheck;
+mod scan;
+mod walk;
+
+pub use columnar::*;
+pub use modify::*;
+pub use node::*;
+pub use pg::eval::{ColumnId, Scalar, SubplanId};
+pub use recheck::*;
+pub use scan::*;
+
+/// The plan of one statement.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The top node.
+    pub root: Node,
+    /// The registers of the result's columns, in order. Empty for a write without RETURNING.
+    pub output: Vec<ColumnId>,
+    /// All registers, by [`ColumnId`].
+    pub columns: Vec<PlanColumn>,
+    /// The subqueries of expressions, by [`SubplanId`].
+    pub subplans: Vec<Subplan>,
+    /// The WITH queries that are computed once, by [`CteScan::cte`].
+    pub ctes: Vec<CtePlan>,
+    /// Number of nodes: every [`Node::id`] is below it.
+    pub node_count: usize,
+}
+
+/// The description of a register.
+#[derive(Clone, Debug)]
+pub struct PlanColumn {
+    /// `pg_type.oid` of its values.
+    pub type_oid: u32,
+    /// The alias of its relation; empty for a computed value.
+    pub relation: String,
+    /// The column's name; empty for a computed value, which EXPLAIN shows as its expression.
+    pub name: String,
+}
+
+/// A subquery of an expression.
+#[derive(Clone, Debug)]
+pub struct Subplan {
+    /// How its rows become one value.
+    pub kind: SubplanKind,
+    /// The top node.
+    pub root: Node,
+    /// The registers of its columns.
+    pub output: Vec<ColumnId>,
+    /// Registers from outside that `root` reads, also through subplans and WITH queries. Its result is kept while they stay the same.
+    pub outer_columns: Vec<ColumnId>,
+    /// It runs at every evaluation: it is correlated with its own query level and volatile.
+    pub reruns: bool,
+}
+
+/// How the rows of a subquery become one value (manual, 9.23).
+#[derive(Clone, Debug)]
+pub enum SubplanKind {
+    /// EXISTS.
+    Exists,
+    /// The first column of at most one row; 21000 for more.
+    Scalar,
+    /// At most one row as a record, for `SET (a, b) = (SELECT …)`; NULL without a row.
+    Row,
+    /// `ARRAY(SELECT …)`.
+    Array,
+    /// OR of a test over all rows. The test reads [`Subplan::output`].
+    Any(Scalar),
+    /// AND of a test over all rows.
+    All(Scalar),
+    /// A test of at most one row.
+    RowCompare(Scalar),
+    /// `(left, …) IN (SELECT right, …)` by a hash table of the right sides, with SQL's rules for NULL.
+    Hashed(Vec<JoinKey>),
+}
+
+/// A WITH query whose rows are computed once, as far as its readers ask for them.
+#[derive(Clone, Debug)]
+pub struct CtePlan {
+    /// Its name in the statement.
+    pub name: String,
+    /// The top node.
+    pub root: Node,
+    /// The registers of its columns.
+    pub output: Vec<ColumnId>,
+    /// Registers from outside that it reads. It starts again when a reader starts and one of them has changed.
+    pub outer_columns: Vec<ColumnId>,
+    /// It writes, so it runs to its end when the statement ends.
+    pub writes: bool,
+}

@@ -1,0 +1,170 @@
+//! The relation that a statement writes, and the tables that store its rows (PostgreSQL's `ResultRelInfo`).
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+};
+use pg::{Event, Names, Operation, Timing, Trigger};
+use table::{
+    expression::Expression,
+    write::{Target, conflict::Arbiters, locking::unique_columns},
+};
+
+/// The table or view that a statement names.
+#[derive(Debug)]
+pub struct ResultRelation {
+    /// Its oid in the statement.
+    pub oid: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// Its name in the statement.
+    pub alias: String,
+    /// `None` for a view, whose INSTEAD OF triggers take the rows.
+    pub table: Option<Table>,
+    /// What the statement may do, in the order of the BEFORE triggers.
+    pub operations: Vec<StatementTriggers>,
+    /// The names of the arbiter indexes of ON CONFLICT. `None`: all unique indexes.
+    pub arbiters: Option<Vec<String>>,
+    /// The visible columns that SET names, from 0.
+    pub(crate) updated: Vec<usize>,
+    /// What the statement's names mean.
+    pub names: Arc<Names>,
+    /// By oid. Most statements write few of many partitions, so each is prepared at its first row.
+    pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
+}
+
+/// The triggers of the named relation for one operation, each list in the order of their names.
+#[derive(Debug)]
+pub struct StatementTriggers {
+    /// The operation.
+    pub operation: Operation,
+    /// BEFORE … FOR EACH STATEMENT.
+    pub before: Vec<Trigger>,
+    /// AFTER … FOR EACH STATEMENT.
+    pub after: Vec<Trigger>,
+    /// INSTEAD OF.
+    pub instead: Vec<Trigger>,
+    /// Whether a trigger has OLD TABLE, and NEW TABLE.
+    pub transition_tables: [bool; 2],
+}
+
+/// The row triggers of one table for one operation, in the order of their names.
+#[derive(Debug)]
+pub struct RowTriggers {
+    /// BEFORE.
+    pub before: Vec<Trigger>,
+    /// AFTER.
+    pub after: Vec<Trigger>,
+}
+
+/// A table that stores rows of a [`ResultRelation`].
+#[derive(Debug)]
+pub struct ResultTable {
+    /// Its oid.
+    pub oid: u32,
+    /// Its codecs and constraints.
+    pub target: Arc<Target>,
+    /// For each visible column of the named table, its position here.
+    pub positions: Vec<usize>,
+    /// The generated columns, with their positions.
+    pub generated: Vec<(usize, Expression)>,
+    /// For ON CONFLICT.
+    pub arbiters: Arbiters,
+    /// SET names a column that a foreign key could reference.
+    pub assigns_key: bool,
+    /// Of INSERT, UPDATE and DELETE.
+    triggers: [RowTriggers; 3],
+}
+
+impl StatementTriggers {
+    pub(crate) fn new(names: &Arc<Names>, event: &Event) -> SqlResult<Self> {
+        let (after, of_rows) =
+            (names.triggers(event, Timing::AfterStatement)?, names.triggers(event, Timing::AfterRow)?);
+        Ok(StatementTriggers {
+            operation: event.operation,
+            before: names.triggers(event, Timing::BeforeStatement)?,
+            instead: names.triggers(event, Timing::InsteadOfRow)?,
+            transition_tables: [0, 1]
+                .map(|side: usize| after.iter().chain(&of_rows).any(|trigger| trigger.transition_tables()[side])),
+            after,
+        })
+    }
+}
+
+impl ResultRelation {
+    /// The tables that may store its rows, by ascending oid.
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.members.values().map(|(table, _)| table)
+    }
+
+    /// The table with this oid, as it was when the statement was planned.
+    pub fn member(&self, oid: u32) -> SqlResult<&Arc<ResultTable>> {
+        let (table, prepared) = self
+            .members
+            .get(&oid)
+            .ok_or_else(|| SqlError::internal("a written row is in no table of its statement"))?;
+        if let Some(prepared) = prepared.get() {
+            return Ok(prepared);
+        }
+        let new = Arc::new(self.prepare(table, &self.names)?);
+        Ok(prepared.get_or_init(|| new))
+    }
+
+    /// Prepares a version of one of its tables, whose triggers `names` has.
+    pub fn prepare(&self, table: &Table, names: &Arc<Names>) -> SqlResult<ResultTable> {
+        let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
+        let positions =
+            named.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
+        let mut assigned = Vec::from_iter(self.updated.iter().filter_map(|at| positions.get(*at).copied()));
+        let mut generated = Vec::new();
+        for (at, column) in table.visible() {
+            let Some(text) = &column.generated else { continue };
+            let expression = Expression::assigned(text, table, column)?;
+            if expression.columns().any(|read| assigned.contains(&read)) {
+                assigned.push(at);
+            }
+            generated.push((at, expression));
+        }
+        let updated = table.visible().enumerate().filter(|(_, (at, _))| assigned.contains(at));
+        let updated = Vec::from_iter(updated.map(|(visible, _)| visible));
+        let triggers = |operation| -> SqlResult<RowTriggers> {
+            let event = Event { relation: oid, operation, updated: updated.clone() };
+            Ok(RowTriggers {
+                before: names.triggers(&event, Timing::BeforeRow)?,
+                after: names.triggers(&event, Timing::AfterRow)?,
+            })
+        };
+        Ok(ResultTable {
+            oid,
+            target: Target::of(table),
+            positions,
+            generated,
+            arbiters: Arbiters::new(named, self.arbiters.as_deref(), table),
+            assigns_key: table.key.iter().copied().chain(unique_columns(table)).any(|at| assigned.contains(&at)),
+            triggers: [triggers(Operation::Insert)?, triggers(Operation::Update)?, triggers(Operation::Delete)?],
+        })
+    }
+}
+
+impl ResultTable {
+    /// Its descriptor.
+    pub fn table(&self) -> &Table {
+        &self.target.table
+    }
+
+    /// Its row triggers for INSERT, UPDATE or DELETE.
+    pub fn triggers(&self, operation: Operation) -> &RowTriggers {
+        match operation {
+            Operation::Insert => &self.triggers[0],
+            Operation::Update => &self.triggers[1],
+            Operation::Delete | Operation::Truncate => &self.triggers[2],
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! The spans of one index that hold the rows of a scan.
+//!
+//! ```text
+//!   INDEX (owner, at)      owner IN (1, 2) AND at > $1      (1, $1) … (1, end)   (2, $1) … (2, end)
+//! ```
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use catalog::{error::SqlResult, types::Datum};
+use pg::{
+    Value,
+    eval::{Environment, Scalar},
+    operators::Strategy,
+    tree::Expr,
+};
+use proto::KeyRange;
+use smallvec::{SmallVec, smallvec};
+use table::{
+    codec::{
+        IndexCodec,
+        key::{self, MAX_KEY_BYTES},
+    },
+    read::bounds::prefix_end,
+};
+
+use super::key_type::{KeyType, Placement};
+use crate::predicate::PatternKind;
+
+/// Several lists are multiplied up to so many spans. Beyond that the later columns are left to the scan's filter.
+const MAX_COMBINATIONS: usize = 10_000;
+/// Room for most keys.
+const KEY_CAPACITY: usize = 48;
+
+/// An index, and what is known of its first columns.
+#[derive(Clone, Debug)]
+pub struct IndexBounds {
+    /// `None`: the primary key.
+    pub index: Option<Arc<IndexCodec>>,
+    /// What all keys of the index begin with.
+    pub prefix: Bytes,
+    /// The columns of the keys. Those of the primary key follow those of an index that is not unique.
+    pub columns: Arc<[KeyType]>,
+    /// The values of the first columns.
+    pub equal: Vec<KeyValues>,
+    /// The bounds of the next column.
+    pub range: Vec<KeyBound>,
+    /// `equal` gives whole keys.
+    pub is_whole_key: bool,
+    /// The conditions that the bounds come from. No execution computes them.
+    pub conditions: Vec<Expr>,
+}
+
+/// The values of one column of a key.
+#[derive(Clone, Debug)]
+pub enum KeyValues {
+    /// One of these.
+    List(Vec<Scalar>),
+    /// An element of this array.
+    Elements(Scalar),
+    /// NULL.
+    Null,
+}
+
+/// A bound of one column of a key. Each excludes NULL.
+#[derive(Clone, Debug)]
+pub enum KeyBound {
+    /// The column compares so with the value. Further values belong to the next columns, as in a comparison of rows.
+    Compare(Strategy, Vec<Scalar>),
+    /// The same for a value of [`pg::operators::datetime_bound`].
+    Datetime(Strategy, Scalar),
+    /// The column begins with the fixed prefix of a pattern.
+    Prefix(PatternKind, Scalar),
+    /// Any value.
+    NotNull,
+}
+
+/// Parts of one index: ascending, disjoint, and perhaps none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Spans {
+    /// Whole keys.
+    Keys(Vec<Bytes>),
+    /// Ranges that are not empty.
+    Ranges(Vec<KeyRange>),
+}
+
+/// One end of the ranges: before or behind all keys that go on with `suffix` after the equal columns.
+struct Cut {
+    is_start: bool,
+    is_inclusive: bool,
+    suffix: BytesMut,
+}
+
+type Keys = SmallVec<[BytesMut; 1]>;
+type Cuts = SmallVec<[Cut; 4]>;
+
+impl KeyValues {
+    /// It is one value.
+    pub fn is_single(&self) -> bool {
+        matches!(self, KeyValues::Null) || matches!(self, KeyValues::List(values) if values.len() == 1)
+    }
+
+    /// The ascending keys of the values, each behind `prefix`.
+    fn keys(&self, prefix: &[u8], column: &KeyType, environment: &mut dyn Environment) -> SqlResult<Keys> {
+        let mut keys = Keys::new();
+        let mut add = |value: Value| -> SqlResult<()> {
+            let mut key = concatenate(prefix, &[]);
+            if !value.is_null() && matches!(column.encode(value, &mut key)?, Placement::Exact | Placement::Shared) {
+                keys.push(key);
+            }
+            Ok(())
+        };
+        match self {
+            KeyValues::List(values) => values.iter().try_for_each(|value| add(value.eval(environment)?))?,
+            KeyValues::Elements(array) => {
+                if let Value::Array(array) = array.eval(environment)? {
+                    array.values.into_iter().flatten().try_for_each(add)?;
+                }
+            }
+            KeyValues::Null if column.encoding.nullable => {
+                keys.push(concatenate(prefix, &[]));
+                key::encode(&Datum::Null, column.encoding, &mut keys[0]);
+            }
+            KeyValues::Null => {}
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(keys)
+    }
+}
+
+impl KeyBound {
+    /// Adds its cuts. `false`: no key meets it.
+    fn cut(&self, columns: &[KeyType], environment: &mut dyn Environment, cuts: &mut Cuts) -> SqlResult<bool> {
+        match self {
+            KeyBound::Compare(strategy, values) => {
+                let values = values.iter().map(|value| value.eval(environment));
+                compare(*strategy, values.collect::<pg::Result<_>>()?, columns, cuts)
+            }
+            KeyBound::Datetime(strategy, value) => match value.eval(environment) {
+                // The comparison itself does not overflow, and the scan's filter tests it.
+                Err(error) if error.state().as_str() == "22008" => Ok(true),
+                value => compare(*strategy, smallvec![value?], columns, cuts),
+            },
+            KeyBound::Prefix(kind, pattern) => {
+                const TERMINATOR_BYTES: usize = 2;
+                let Value::Text(pattern) = pattern.eval(environment)? else { return Ok(false) };
+                let mut suffix = BytesMut::new();
+                columns[0].encode(Value::Text(kind.prefix(&pattern)), &mut suffix)?;
+                suffix.truncate(suffix.len().saturating_sub(TERMINATOR_BYTES));
+                cuts.extend(around(&suffix));
+                Ok(true)
+            }
+            KeyBound::NotNull => Ok(true),
+        }
+    }
+}
+
+fn around(suffix: &[u8]) -> [Cut; 2] {
+    [true, false].map(|is_start| Cut { is_start, is_inclusive: true, suffix: suffix.into() })
+}
+
+fn compare(strategy: Strategy, values: SmallVec<[Value; 2]>, columns: &[KeyType], cuts: &mut Cuts) -> SqlResult<bool> {
+    let (is_lower, mut is_inclusive) = (strategy.is_lower_bound(), strategy.is_inclusive());
+    let mut suffix = BytesMut::with_capacity(KEY_CAPACITY);
+    for (value, column) in values.into_iter().zip(columns) {
+        let placement = if value.is_null() { None } else { Some(column.encode(value, &mut suffix)?) };
+        is_inclusive = match placement {
+            Some(Placement::Exact) => continue,
+            Some(Placement::Shared) => true,
+            Some(Placement::Above) => !is_lower,
+            Some(Placement::BelowAll) => is_lower,
+            None => false,
+        };
+        break;
+    }
+    if suffix.is_empty() {
+        return Ok(is_inclusive);
+    }
+    cuts.push(Cut { is_start: is_lower != columns[0].encoding.descending, is_inclusive, suffix });
+    Ok(true)
+}
+
+fn concatenate(first: &[u8], second: &[u8]) -> BytesMut {
+    let mut key = BytesMut::with_capacity(KEY_CAPACITY.max(first.len() + second.len()));
+    key.extend_from_slice(first);
+    key.extend_from_slice(second);
+    key
+}
+
+fn range_of(prefix: BytesMut, cuts: &[Cut]) -> Option<KeyRange> {
+    let place = |cut: &Cut| {
+        let mut key = concatenate(&prefix, &cut.suffix);
+        // No stored key is longer, so the rest decides nothing.
+        key.truncate(MAX_KEY_BYTES + 1);
+        if cut.is_start == cut.is_inclusive { key.freeze() } else { prefix_end(&key) }
+    };
+    let end = cuts.iter().filter(|cut| !cut.is_start).map(place).min().unwrap_or_else(|| prefix_end(&prefix));
+    let start = cuts.iter().filter(|cut| cut.is_start).map(place).max();
+    let start = start.unwrap_or_else(|| prefix.freeze());
+    (start < end).then(|| KeyRange::new(start, end))
+}
+
+impl IndexBounds {
+    /// The span is the whole index.
+    pub fn is_unbounded(&self) -> bool {
+        self.equal.is_empty() && self.range.is_empty()
+    }
+
+    /// The span is one whole key.
+    pub fn is_single_row(&self) -> bool {
+        self.is_whole_key && self.equal.iter().all(KeyValues::is_single)
+    }
+
+    /// The expressions that [`IndexBounds::spans`] computes. None is volatile.
+    pub fn scalars(&self) -> Vec<&Scalar> {
+        let equal = self.equal.iter().flat_map(|values| match values {
+            KeyValues::List(values) => &values[..],
+            KeyValues::Elements(array) => std::slice::from_ref(array),
+            KeyValues::Null => &[],
+        });
+        let range = self.range.iter().flat_map(|bound| match bound {
+            KeyBound::Compare(_, values) => &values[..],
+            KeyBound::Datetime(_, value) | KeyBound::Prefix(_, value) => std::slice::from_ref(value),
+            KeyBound::NotNull => &[],
+        });
+        equal.chain(range).collect()
+    }
+
+    /// The spans for the current parameters and outer registers. Fails where an expression does.
+    pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
+        let mut keys = match self.equal.first() {
+            Some(values) => values.keys(&self.prefix, &self.columns[0], environment)?,
+            None => smallvec![concatenate(&self.prefix, &[])],
+        };
+        let mut is_complete = true;
+        for (values, column) in self.equal.iter().zip(self.columns.iter()).skip(1) {
+            let parts = values.keys(&[], column, environment)?;
+            if keys.len().min(parts.len()) > 1 && keys.len() * parts.len() > MAX_COMBINATIONS {
+                is_complete = false;
+                break;
+            }
+            keys = keys.iter().flat_map(|key| parts.iter().map(|part| concatenate(key, part))).collect();
+        }
+        keys.retain(|key| key.len() <= MAX_KEY_BYTES);
+        if is_complete && self.is_whole_key {
+            return Ok(Spans::Keys(keys.into_iter().map(BytesMut::freeze).collect()));
+        }
+        let (columns, mut cuts) = (&self.columns[self.equal.len()..], Cuts::new());
+        if is_complete && !self.range.is_empty() {
+            if columns[0].encoding.nullable {
+                cuts.extend(around(&columns[0].encoding.values_behind(&[])));
+            }
+            for bound in &self.range {
+                if !bound.cut(columns, environment, &mut cuts)? {
+                    keys.clear();
+                }
+            }
+        }
+        Ok(Spans::Ranges(keys.into_iter().filter_map(|key| range_of(key, &cuts)).collect()))
+    }
+}
+
+impl Spans {
+    /// The same as ranges.
+    pub fn into_ranges(self) -> Vec<KeyRange> {
+        match self {
+            Spans::Keys(keys) => keys.into_iter().map(|key| KeyRange::new(key.clone(), prefix_end(&key))).collect(),
+            Spans::Ranges(ranges) => ranges,
+        }
+    }
+
+    /// The keys of any of these spans.
+    pub(super) fn union(parts: Vec<Spans>) -> Spans {
+        let are_keys = parts.iter().all(|part| matches!(part, Spans::Keys(_)));
+        let mut ranges = Vec::from_iter(parts.into_iter().flat_map(Spans::into_ranges));
+        ranges.sort_by(|left, right| left.start.cmp(&right.start));
+        ranges.dedup_by(|next, kept| {
+            let overlaps = next.start < kept.end;
+            if overlaps && next.end > kept.end {
+                kept.end = next.end.clone();
+            }
+            overlaps
+        });
+        if are_keys {
+            Spans::Keys(ranges.into_iter().map(|range| range.start).collect())
+        } else {
+            Spans::Ranges(ranges)
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Sets of rows that several indexes, an inverted index or `ctid` describe. A set may have more rows than its conditions leave.
+//!
+//! ```text
+//!   doc @> '{"a": 1, "b": 2}' OR id = 7      Or ┬ And ┬ entries of .a=1
+//!                                               │     └ entries of .b=2
+//!                                               └ the key 7
+//! ```
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{Table, error::SqlResult};
+use pg::{
+    Value,
+    eval::{Environment, Scalar},
+    terms::{self, Search},
+    tree::Expr,
+};
+use proto::KeyRange;
+use table::{
+    codec::{IndexCodec, locator::Locator},
+    read::bounds::prefix_end,
+};
+
+use super::bounds::{IndexBounds, KeyBound, Spans};
+
+/// An intersection reads so many terms at most. Further ones seldom exclude a row.
+const MAX_TERMS: usize = 16;
+
+/// A set of rows, by expressions.
+#[derive(Clone, Debug)]
+pub enum KeySet {
+    /// Those in spans of one index.
+    Index(IndexBounds),
+    /// Those with certain terms.
+    Terms(TermSearch),
+    /// Those with this `ctid`, or with one of this array.
+    Ctid(Scalar),
+    /// Those that all parts have.
+    And(Vec<KeySet>),
+    /// Those that some part has.
+    Or(Vec<KeySet>),
+}
+
+/// `key OPERATOR operand` on an inverted index.
+#[derive(Clone, Debug)]
+pub struct TermSearch {
+    /// The index.
+    pub index: Arc<IndexCodec>,
+    /// Position among the index's keys.
+    pub key: usize,
+    /// `pg_type.oid` of that key.
+    pub key_type: u32,
+    /// One that [`terms::serves`].
+    pub operator: &'static str,
+    /// The right operand.
+    pub operand: Scalar,
+    /// The whole condition.
+    pub condition: Expr,
+}
+
+/// A set of rows, by keys.
+#[derive(Clone, Debug)]
+pub enum KeySpans {
+    /// Those in spans of an index, or of the primary key.
+    Index(Option<Arc<IndexCodec>>, Spans),
+    /// Those that all of two or more parts have.
+    And(Vec<KeySpans>),
+    /// Those that some part has.
+    Or(Vec<KeySpans>),
+}
+
+impl KeySet {
+    /// The parts that are no AND or OR.
+    pub fn leaves(&self) -> Vec<&KeySet> {
+        match self {
+            KeySet::And(parts) | KeySet::Or(parts) => parts.iter().flat_map(KeySet::leaves).collect(),
+            leaf => vec![leaf],
+        }
+    }
+
+    /// The expressions that [`KeySet::resolve`] computes. None is volatile.
+    pub fn scalars(&self) -> Vec<&Scalar> {
+        match self {
+            KeySet::Index(bounds) => bounds.scalars(),
+            KeySet::Terms(TermSearch { operand: value, .. }) | KeySet::Ctid(value) => vec![value],
+            KeySet::And(parts) | KeySet::Or(parts) => parts.iter().flat_map(KeySet::scalars).collect(),
+        }
+    }
+
+    /// The keys for the current parameters and outer registers. `None`: these values exclude no row.
+    pub fn resolve(&self, table: &Table, environment: &mut dyn Environment) -> SqlResult<Option<KeySpans>> {
+        Ok(match self {
+            KeySet::Index(bounds) => {
+                if let ([], [KeyBound::Prefix(kind, pattern)]) = (&bounds.equal[..], &bounds.range[..])
+                    && matches!(pattern.eval(environment)?, Value::Text(text) if kind.prefix(&text).is_empty())
+                {
+                    return Ok(None);
+                }
+                Some(KeySpans::Index(bounds.index.clone(), bounds.spans(environment)?))
+            }
+            KeySet::Terms(search) => match search.operand.eval(environment)? {
+                Value::Null => Some(KeySpans::Or(Vec::new())),
+                value => terms::search(search.key_type, search.operator, &value).and_then(|terms| search.spans(&terms)),
+            },
+            KeySet::Ctid(value) => {
+                let locators = match value.eval(environment)? {
+                    Value::Array(array) => array.values.into_iter().flatten().collect(),
+                    Value::Null => Vec::new(),
+                    one => vec![one],
+                };
+                let key = |value: &Value| Locator::decode(&pg::io::send(pg::oid::TID, value).ok()?)?.key(table);
+                let keys = locators.iter().map(key).collect::<Option<_>>();
+                keys.map(|keys| KeySpans::Index(None, Spans::union(vec![Spans::Keys(keys)])))
+            }
+            KeySet::And(parts) | KeySet::Or(parts) => {
+                let parts = parts.iter().map(|part| part.resolve(table, environment)).collect::<SqlResult<Vec<_>>>()?;
+                if matches!(self, KeySet::And(_)) { intersection(parts) } else { union(parts) }
+            }
+        })
+    }
+}
+
+impl TermSearch {
+    fn spans(&self, search: &Search) -> Option<KeySpans> {
+        let between = |first: &[u8], last: &[u8]| {
+            let [first, last] =
+                [first, last].map(|term| self.index.form().key_of(&IndexCodec::term(self.key, term)).ok());
+            let range = KeyRange::new(first?, prefix_end(&last?));
+            Some(KeySpans::Index(Some(Arc::clone(&self.index)), Spans::Ranges(vec![range])))
+        };
+        match search {
+            Search::Term(term) => between(term, term),
+            // UTF-8 has no such byte.
+            Search::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
+            Search::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),
+            Search::Any(parts) => union(parts.iter().map(|part| self.spans(part)).collect()),
+        }
+    }
+}
+
+fn intersection(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
+    let flatten = |part| if let KeySpans::And(inner) = part { inner } else { vec![part] };
+    let mut parts = Vec::from_iter(parts.into_iter().flatten().flat_map(flatten));
+    if parts.len() > 1 { Some(KeySpans::And(parts)) } else { parts.pop() }
+}
+
+/// The spans of one index become one part, which one request can read.
+fn union(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
+    let (mut by_index, mut all) = (BTreeMap::new(), Vec::new());
+    for part in parts {
+        match part? {
+            KeySpans::Index(index, spans) => {
+                let id = index.as_ref().map(|index| index.descriptor.id);
+                by_index.entry(id).or_insert((index, Vec::new())).1.push(spans);
+            }
+            other => all.push(other),
+        }
+    }
+    all.extend(by_index.into_values().map(|(index, spans)| KeySpans::Index(index, Spans::union(spans))));
+    if all.len() == 1 { all.pop() } else { Some(KeySpans::Or(all)) }
+}

@@ -1,0 +1,116 @@
+//! Chooses the partitions that can have rows for a scan's conditions (manual, 5.11.4).
+//!
+//! The planner does so with the constants, and each start of an [`crate::plan::Append`] with all values.
+
+use std::sync::Arc;
+
+use catalog::error::SqlResult;
+use pg::{
+    Value,
+    eval::{Environment, Scalar},
+    operators::Strategy,
+    partition_bounds::{KeyTest, PartitionBounds},
+};
+
+/// Chooses among the branches of an [`crate::plan::Append`] over one level of partitions.
+#[derive(Clone, Debug)]
+pub struct Pruning {
+    /// The partitions.
+    pub bounds: Arc<PartitionBounds>,
+    /// All hold for each wanted row.
+    pub steps: Vec<PruningStep>,
+    /// For each branch, its position in [`PartitionBounds::partitions`].
+    pub branches: Vec<usize>,
+}
+
+/// A condition on a partition key. Keys are positions in [`PartitionBounds::keys`].
+#[derive(Clone, Debug)]
+pub enum PruningStep {
+    /// The key compares so with a value.
+    Compare(usize, Strategy, Scalar),
+    /// The same for a value of [`pg::operators::datetime_bound`].
+    Datetime(usize, Strategy, Scalar),
+    /// The key is an element of an array.
+    Elements(usize, Scalar),
+    /// Whether the key is NULL.
+    IsNull(usize, bool),
+    /// All steps of one of these lists hold.
+    Or(Vec<Vec<PruningStep>>),
+}
+
+/// Gives the value of an expression, or `None` where that is not known yet.
+type Evaluate<'a> = dyn FnMut(&Scalar) -> pg::Result<Option<Value>> + 'a;
+
+impl PruningStep {
+    fn scalars(&self) -> Vec<&Scalar> {
+        match self {
+            Self::Compare(.., value) | Self::Datetime(.., value) | Self::Elements(_, value) => vec![value],
+            Self::IsNull(..) => Vec::new(),
+            Self::Or(arms) => arms.iter().flatten().flat_map(Self::scalars).collect(),
+        }
+    }
+}
+
+impl Pruning {
+    /// The expressions that it computes. None is volatile.
+    pub fn scalars(&self) -> Vec<&Scalar> {
+        self.steps.iter().flat_map(PruningStep::scalars).collect()
+    }
+
+    /// The ascending positions of the branches that can have rows. Fails where an expression does.
+    pub fn surviving(&self, environment: &mut dyn Environment) -> SqlResult<Vec<usize>> {
+        let matches = self.matching(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
+        Ok((0..self.branches.len()).filter(|branch| matches[self.branches[*branch]]).collect())
+    }
+
+    /// The positions of the partitions that the constants leave.
+    pub(crate) fn by_constants(&self) -> SqlResult<Vec<usize>> {
+        let matches = self.matching(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))?;
+        Ok((0..matches.len()).filter(|partition| matches[*partition]).collect())
+    }
+
+    fn matching(
+        &self,
+        steps: &[PruningStep],
+        mut tests: Vec<KeyTest>,
+        evaluate: &mut Evaluate,
+    ) -> SqlResult<Vec<bool>> {
+        let none = || vec![false; self.bounds.partitions.len()];
+        for step in steps {
+            match *step {
+                PruningStep::Compare(key, strategy, ref value) | PruningStep::Datetime(key, strategy, ref value) => {
+                    match evaluate(value) {
+                        Ok(Some(Value::Null)) => return Ok(none()),
+                        Err(error)
+                            if matches!(step, PruningStep::Datetime(..)) && error.state().as_str() == "22008" => {}
+                        value => tests.extend(value?.map(|value| KeyTest { key, strategy, value })),
+                    }
+                }
+                PruningStep::IsNull(key, is_null) => {
+                    let strategy = if is_null { Strategy::Equal } else { Strategy::NotEqual };
+                    tests.push(KeyTest { key, strategy, value: Value::Null });
+                }
+                PruningStep::Elements(..) | PruningStep::Or(_) => {}
+            }
+        }
+        let mut all = self.bounds.matching(&tests);
+        for step in steps.iter().filter(|step| matches!(step, PruningStep::Elements(..) | PruningStep::Or(_))) {
+            let mut any = none();
+            let mut add = |arm: Vec<bool>| any.iter_mut().zip(arm).for_each(|(any, arm)| *any |= arm);
+            if let PruningStep::Elements(key, array) = step {
+                let Some(Value::Array(array)) = evaluate(array)? else { continue };
+                for value in array.values.into_iter().flatten().filter(|value| !value.is_null()) {
+                    tests.push(KeyTest { key: *key, strategy: Strategy::Equal, value });
+                    add(self.bounds.matching(&tests));
+                    tests.pop();
+                }
+            } else if let PruningStep::Or(arms) = step {
+                for arm in arms {
+                    add(self.matching(arm, tests.clone(), evaluate)?);
+                }
+            }
+            all.iter_mut().zip(any).for_each(|(all, any)| *all &= any);
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,211 @@
+//! Conditions in the form `subject TEST value`, which indexes, partition bounds and statistics understand.
+
+use pg::{
+    Value, oid,
+    operators::{Operator, Strategy, element_type, is_row_type, is_same, order_class, without_relabeling},
+    tree::{BoolOp, BoolTest, Expr, ExprKind},
+};
+
+static TRUE: Expr = Expr { kind: ExprKind::Const(Value::Bool(true)), ty: oid::BOOL, typmod: -1, location: None };
+static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::BOOL, typmod: -1, location: None };
+
+/// A condition that is true exactly when its subject passes a test.
+#[derive(Clone, Debug)]
+pub(crate) struct Predicate<'a> {
+    /// Reads the relation's row. The values of the test do not.
+    pub subject: &'a Expr,
+    /// The [`order_class`] in which the subject is tested.
+    pub class: u32,
+    pub test: Test<'a>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Test<'a> {
+    /// With a value of the subject's class.
+    Compare(Strategy, &'a Expr),
+    /// With a value of another class: a date with a timestamp.
+    CompareAcross(Strategy, &'a Expr),
+    /// Equal to one of these.
+    OneOf(Vec<&'a Expr>),
+    /// Equal to an element of this array.
+    ElementOf(&'a Expr),
+    IsNull(bool),
+    /// Any other built-in operator, by its name, with its right operand.
+    Operator(&'static str, &'a Expr),
+}
+
+/// The language of a pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PatternKind {
+    /// LIKE.
+    Like,
+    /// `~`.
+    Regex,
+    /// `^@` and `starts_with`.
+    StartsWith,
+}
+
+impl PatternKind {
+    pub(crate) fn of_operator(name: &str) -> Option<Self> {
+        match name {
+            "~~" => Some(PatternKind::Like),
+            "~" => Some(PatternKind::Regex),
+            "^@" => Some(PatternKind::StartsWith),
+            _ => None,
+        }
+    }
+
+    /// What all texts that match a pattern begin with.
+    pub(crate) fn prefix(self, pattern: &str) -> String {
+        match self {
+            PatternKind::StartsWith => pattern.to_owned(),
+            PatternKind::Like => {
+                let mut rest = pattern.chars();
+                String::from_iter(std::iter::from_fn(|| match rest.next()? {
+                    '%' | '_' => None,
+                    '\\' => rest.next(),
+                    other => Some(other),
+                }))
+            }
+            PatternKind::Regex => {
+                let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
+                    return String::new();
+                };
+                let is_literal = |letter: &char| letter.is_alphanumeric() || " _-/:@,".contains(*letter);
+                let mut prefix = String::from_iter(rest.chars().take_while(is_literal));
+                // A quantifier may follow, also behind a comment.
+                if rest[prefix.len()..].starts_with(['*', '?', '{', '(']) {
+                    prefix.pop();
+                }
+                prefix
+            }
+        }
+    }
+}
+
+impl<'a> Predicate<'a> {
+    /// `reads_row` says whether an expression reads the relation.
+    pub fn of(condition: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
+        let new = |subject: &'a Expr, class, test| {
+            reads_row(subject).then(|| Predicate { subject: without_relabeling(subject), class, test })
+        };
+        let truth = |subject, value| new(subject, oid::BOOL, Test::Compare(Strategy::Equal, value));
+        match &condition.kind {
+            ExprKind::NullTest(subject, is_null) if !is_row_type(subject.ty) => {
+                new(subject, order_class(subject.ty), Test::IsNull(*is_null))
+            }
+            ExprKind::BooleanTest(subject, BoolTest::IsTrue) => truth(subject, &TRUE),
+            ExprKind::BooleanTest(subject, BoolTest::IsFalse) => truth(subject, &FALSE),
+            ExprKind::Bool(BoolOp::Not, parts) => truth(parts.first()?, &FALSE),
+            ExprKind::Bool(BoolOp::Or, arms) => Self::of_equalities(arms, reads_row),
+            ExprKind::ScalarArrayOp { func, any: true, args } => {
+                let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
+                let (class, other) = operator.classes(subject.ty, element_type(array.ty));
+                let test = match &array.kind {
+                    ExprKind::Array { multidims: false, elements, .. } => Test::OneOf(elements.iter().collect()),
+                    _ => Test::ElementOf(array),
+                };
+                let is_list = operator.strategy == Some(Strategy::Equal) && class == other && !reads_row(array);
+                new(subject, class, test).filter(|_| is_list)
+            }
+            _ if let Some((operator, left, right)) = Operator::of_call(condition) => {
+                let (operator, subject, value) = match reads_row(right) {
+                    true if reads_row(left) => return None,
+                    true => (operator.commuted()?, right, left),
+                    false => (operator, left, right),
+                };
+                let (class, other) = operator.classes(subject.ty, value.ty);
+                let test = match operator.strategy {
+                    Some(strategy) if class == other => Test::Compare(strategy, value),
+                    Some(strategy) => Test::CompareAcross(strategy, value),
+                    None => Test::Operator(operator.name(), value),
+                };
+                new(subject, class, test)
+            }
+            ExprKind::Var(_) | ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) => {
+                truth(condition, &TRUE)
+            }
+            _ => None,
+        }
+    }
+
+    /// `a = 1 OR a IN (2, 3)`.
+    fn of_equalities(arms: &'a [Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
+        let (mut first, mut values) = (None, Vec::new());
+        for arm in arms {
+            let Predicate { subject, class, test } = Self::of(arm, reads_row)?;
+            let known = *first.get_or_insert((subject, class));
+            match test {
+                _ if known.1 != class || !is_same(known.0, subject) => return None,
+                Test::Compare(Strategy::Equal, value) => values.push(value),
+                Test::OneOf(more) => values.extend(more),
+                _ => return None,
+            }
+        }
+        first.map(|(subject, class)| Predicate { subject, class, test: Test::OneOf(values) })
+    }
+
+    /// It tests this expression, by the order of the expression's own type.
+    pub fn is_about(&self, expr: &Expr) -> bool {
+        is_same(self.subject, expr) && self.class == order_class(expr.ty)
+    }
+
+    /// All subjects that pass are among some values.
+    pub fn is_list(&self) -> bool {
+        self.is_equality() || matches!(self.test, Test::OneOf(_) | Test::ElementOf(_))
+    }
+
+    /// All subjects that pass equal one value.
+    pub fn is_equality(&self) -> bool {
+        matches!(self.test, Test::Compare(Strategy::Equal, _))
+    }
+}
+
+/// The expression reads a parameter.
+pub(crate) fn has_parameter(expr: &Expr) -> bool {
+    expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::Param(_)).then_some(())).is_some()
+}
+
+/// The parts of an AND or an OR; any other expression itself.
+pub(crate) fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
+    match &expr.kind {
+        ExprKind::Bool(own, parts) if *own == operator => {
+            parts.iter().flat_map(|part| operands(operator, part)).collect()
+        }
+        _ => vec![expr],
+    }
+}
+
+/// The reverse of [`operands`], for one part or more.
+pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
+    match <[Expr; 1]>::try_from(parts) {
+        Ok([only]) => only,
+        Err(parts) => Expr::new(ExprKind::Bool(operator, parts), oid::BOOL),
+    }
+}
+
+/// Inclusive bounds of the type `class` for a [`Test::CompareAcross`].
+pub(crate) fn datetime_bounds(strategy: Strategy, value: &Expr, class: u32) -> impl Iterator<Item = (Strategy, Expr)> {
+    let lower = strategy.is_lower_bound().then_some(Strategy::GreaterOrEqual);
+    let sides = lower.into_iter().chain(strategy.is_upper_bound().then_some(Strategy::LessOrEqual));
+    sides.filter_map(move |side| Some((side, pg::operators::datetime_bound(value, class, side.is_lower_bound())?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PatternKind::{Like, Regex};
+
+    #[test]
+    fn patterns_have_prefixes() {
+        let all = [
+            (Like, r"a\%b_c", "a%b"),
+            (Like, "%a", ""),
+            (Regex, "^abc?", "ab"),
+            (Regex, "^a|b", ""),
+            (Regex, "ab", ""),
+        ];
+        for (kind, pattern, prefix) in all {
+            assert_eq!(kind.prefix(pattern), prefix, "{pattern}");
+        }
+    }
+}

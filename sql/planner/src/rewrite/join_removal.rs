@@ -1,0 +1,37 @@
+//! A left join changes nothing if nobody reads its right side and no row has two matches (PostgreSQL's `remove_useless_joins`).
+
+use pg::{
+    eval::as_column,
+    oid,
+    tree::{Expr, ExprKind},
+};
+
+use crate::{
+    expression::{Columns, as_equality},
+    join::JoinTree,
+    logical::{Usage, tree_columns, tree_keys},
+    plan::ColumnId,
+    state::PlannerState,
+};
+
+/// `conditions` are the conjuncts of ON, and `read` has the registers that are read above the join.
+pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
+    let own = tree_columns(right);
+    if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).exprs(conditions).is_volatile {
+        return false;
+    }
+    let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);
+    let fixed: Columns = sides
+        .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&own))
+        .filter_map(|(key, _)| key_column(key))
+        .collect();
+    tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
+}
+
+/// The register of an operand whose values differ where the register's do. `character` would ignore trailing spaces.
+fn key_column(operand: &Expr) -> Option<ColumnId> {
+    match &operand.kind {
+        ExprKind::Relabel(inner, _) if operand.ty != oid::BPCHAR => key_column(inner),
+        _ => as_column(operand),
+    }
+}

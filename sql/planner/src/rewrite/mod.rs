@@ -1,0 +1,105 @@
+//! Simplifies query blocks from the top down, so that each part knows which of its registers are read.
+//!
+//! What nobody reads is dropped before it is folded. So `SELECT a FROM (SELECT a, 1 / 0 FROM t) s` does not fail, as in PostgreSQL.
+
+mod join_removal;
+mod subplan;
+mod tree;
+
+use std::mem;
+
+use catalog::error::SqlResult;
+use pg::tree::{Expr, ExprKind};
+pub(crate) use tree::simplify_tree;
+
+use crate::{
+    expression::{Assignments, Columns, conjunction, into_conjuncts, returns_set, take},
+    join::JoinTree,
+    logical::{Block, Grouping, each_part, primary_key, table_columns, take_tree},
+    plan::SortKey,
+    state::PlannerState,
+};
+
+/// Simplifies a block for a reader of all of [`Block::output`].
+pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut Block) -> SqlResult<()> {
+    state.check_interrupts()?;
+    let read = &mut Columns::from_iter(block.output.iter().copied());
+    read.extend(block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)));
+    add_keys(read, block.sort.iter().chain(&block.distinct));
+    simplify_assignments(state, &mut block.projection, read)?;
+    for window in &mut block.windows {
+        simplify_assignments(state, &mut window.calls, read)?;
+        window.frame.start.iter_mut().chain(&mut window.frame.end).try_for_each(|offset| fold(state, offset))?;
+        // PostgreSQL computes the keys even of a window that nobody reads.
+        add_keys(read, window.partition.iter().chain(&window.order));
+    }
+    block.windows.retain(|window| !window.calls.is_empty());
+    simplify_assignments(state, &mut block.window_keys, read)?;
+    if let Some(grouping) = &mut block.grouping {
+        grouping.having = fold_conditions(state, mem::take(&mut grouping.having))?;
+        add_reads(state, read, &grouping.having);
+        drop_dependent_keys(grouping, &block.tree);
+        add_keys(read, grouping.keys.iter());
+        simplify_assignments(state, &mut grouping.calls, read)?;
+        simplify_assignments(state, &mut grouping.inputs, read)?;
+    }
+    block.limit.offset.iter_mut().chain(&mut block.limit.count).try_for_each(|bound| fold(state, bound))?;
+    block.tree = simplify_tree(state, take_tree(&mut block.tree), read)?;
+    Ok(())
+}
+
+/// Folds constants, inlines SQL functions, and plans the subqueries that are left.
+pub(crate) fn fold(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
+    if matches!(expr.kind, ExprKind::Const(_) | ExprKind::Var(_)) {
+        return Ok(());
+    }
+    *expr = pg::fold::expression(take(expr), state.request.parameters, state.request.runtime)?;
+    subplan::plan_sublinks(state, expr)
+}
+
+/// [`fold`] for conditions that must all be true. Nothing behind a false one is folded.
+fn fold_conditions(state: &mut PlannerState, conditions: Vec<Expr>) -> SqlResult<Vec<Expr>> {
+    if conditions.is_empty() {
+        return Ok(conditions);
+    }
+    let mut all = pg::fold::condition(conjunction(conditions), state.request.parameters, state.request.runtime)?;
+    subplan::plan_sublinks(state, &mut all)?;
+    Ok(into_conjuncts(all))
+}
+
+fn add_keys<'k>(read: &mut Columns, keys: impl Iterator<Item = &'k SortKey>) {
+    read.extend(keys.map(|key| key.column));
+}
+
+fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoIterator<Item = &'e Expr>) {
+    read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
+}
+
+/// Keeps and folds what is read, is volatile or multiplies rows. One assignment reads another only if that is a key, which is read.
+fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
+    assignments
+        .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));
+    for (column, expr) in assignments {
+        fold(state, expr)?;
+        state.estimator.add_alias(*column, expr);
+        add_reads(state, read, [&*expr]);
+    }
+    Ok(())
+}
+
+/// Drops the keys of GROUP BY that a primary key among them determines. Their registers keep the group's first row.
+fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
+    if grouping.sets.is_some() || grouping.keys.len() < 2 {
+        return;
+    }
+    each_part(tree, &mut |part| {
+        if let JoinTree::Table(table) = part
+            && let Some(primary) = primary_key(table)
+            && primary.iter().all(|column| grouping.keys.iter().any(|key| key.column == *column))
+        {
+            grouping
+                .keys
+                .retain(|key| primary.contains(&key.column) || table_columns(table).all(|own| own != key.column));
+        }
+    });
+}

@@ -1,0 +1,136 @@
+//! Plans the subqueries that constant folding has left in an expression (PostgreSQL's `make_subplan`).
+
+use std::mem;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{
+    oid,
+    tree::{BoolTest, Expr, ExprKind, SubLinkKind},
+};
+
+use super::{fold, simplify_block};
+use crate::{
+    cost::{self, SubplanSummary},
+    expression::{Columns, as_equality, as_subplan, conjuncts, take, try_walk},
+    finalize,
+    logical::{Block, SubLink, SubQuery, Usage, inner_join, items_of},
+    plan::{ColumnId, JoinKey, Node, Scalar, Subplan, SubplanId, SubplanKind},
+    state::PlannerState,
+    upper,
+};
+
+/// A correlated EXISTS is hashed if the hash table costs no more than so many runs that find no row.
+const RUNS_PER_HASH_TABLE: f64 = 4.0;
+
+pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
+    if state.sublinks.is_empty() {
+        return Ok(());
+    }
+    try_walk(expr, |part| {
+        let Some(id) = as_subplan(part) else { return Ok(false) };
+        let link = match mem::replace(&mut state.sublinks[id.index()], SubLink::Taken) {
+            SubLink::Unplanned(subquery) => plan_sublink(state, id, subquery)?,
+            SubLink::Planned { plan, is_hashed_exists, readers } => {
+                SubLink::Planned { plan, is_hashed_exists, readers: readers + 1 }
+            }
+            SubLink::Taken => return Err(SqlError::internal("a subquery contains itself")),
+        };
+        if matches!(link, SubLink::Planned { is_hashed_exists: true, .. }) {
+            *part = Expr::new(ExprKind::BooleanTest(Box::new(take(part)), BoolTest::IsTrue), oid::BOOL);
+        }
+        state.sublinks[id.index()] = link;
+        Ok(true)
+    })
+}
+
+fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery) -> SqlResult<SubLink> {
+    subquery.test.iter_mut().try_for_each(|test| fold(state, test))?;
+    simplify_block(state, &mut subquery.block)?;
+    let is_exists = subquery.kind == SubLinkKind::Exists;
+    let root = plan_root(state, &subquery.block, is_exists.then_some(1.0))?;
+    let hashed = if is_exists { hashed_exists(state, &subquery, &root)? } else { None };
+    let is_hashed_exists = hashed.is_some();
+    let is_correlated = !is_hashed_exists && root.outer_columns.iter().any(|column| *column >= subquery.level_start);
+    let is_volatile = is_correlated && !root.is_repeatable;
+    let mut plan = match hashed {
+        Some(plan) => plan,
+        None => new_subplan(subplan_kind(state, &subquery, is_correlated)?, root, subquery.block.output),
+    };
+    // Each assigned column evaluates the subquery of SET, which must run once for the row.
+    match plan.kind {
+        SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
+        _ => plan.reruns = is_volatile,
+    }
+    let mut usage = Usage::new(&state.estimator);
+    usage.exprs(plan.kind.scalars().into_iter().map(Scalar::expr)).read.extend(&plan.outer_columns);
+    usage.assigned.extend(&plan.output);
+    let cost = match plan.kind {
+        _ if is_correlated => cost::for_rows(plan.root.estimate, is_exists.then_some(1.0)),
+        SubplanKind::Any(_) | SubplanKind::All(_) => plan.root.estimate.rows * (cost::ROW + cost::OPERATOR) / 2.0,
+        SubplanKind::Hashed(_) => cost::HASH_PROBE,
+        _ => 0.0,
+    };
+    let summary =
+        SubplanSummary { columns: usage.outer_columns(), is_volatile: is_volatile || usage.is_volatile, cost };
+    state.estimator.add_subplan(id, summary);
+    Ok(SubLink::Planned { plan, is_hashed_exists, readers: 1 })
+}
+
+fn plan_root(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlResult<Node> {
+    let mut root = upper::plan_query(state, block, rows)?;
+    finalize::resolve_columns(state, &mut root, &block.output);
+    Ok(root)
+}
+
+fn new_subplan(kind: SubplanKind, root: Node, output: Vec<ColumnId>) -> Subplan {
+    Subplan { kind, outer_columns: root.outer_columns.clone(), root, output, reruns: false }
+}
+
+fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) -> SqlResult<SubplanKind> {
+    Ok(match (subquery.kind, subquery.test.clone()) {
+        (SubLinkKind::Exists, _) => SubplanKind::Exists,
+        (SubLinkKind::Expr, _) => SubplanKind::Scalar,
+        (SubLinkKind::Array, _) => SubplanKind::Array,
+        (SubLinkKind::Multi { .. }, _) => SubplanKind::Row,
+        (SubLinkKind::All, Some(test)) => SubplanKind::All(Scalar::new(test)),
+        (SubLinkKind::RowCompare, Some(test)) => SubplanKind::RowCompare(Scalar::new(test)),
+        (SubLinkKind::Any, Some(test)) => {
+            let output = subquery.block.output.iter().copied().collect();
+            let keys: Option<Vec<_>> =
+                conjuncts(&test).into_iter().map(|part| hash_key(state, part, &output)).collect();
+            keys.filter(|_| !is_correlated).map_or_else(|| SubplanKind::Any(Scalar::new(test)), SubplanKind::Hashed)
+        }
+        (_, None) => return Err(SqlError::internal("a comparison with a subquery has no test")),
+    })
+}
+
+/// An equality of which one side reads only the subquery's registers, and the other none of them.
+fn hash_key(state: &PlannerState, condition: &Expr, own: &Columns) -> Option<JoinKey> {
+    let (left, right, order) = as_equality(condition)?;
+    let fits = |(outer, inner): &(&Expr, &Expr)| {
+        state.estimator.columns(outer).is_disjoint(own) && state.estimator.columns(inner).is_subset(own)
+    };
+    let (outer, inner) = [(left, right), (right, left)].into_iter().find(fits)?;
+    Some(JoinKey { outer: Scalar::new(outer.clone()), inner: Scalar::new(inner.clone()), order })
+}
+
+/// `EXISTS (SELECT FROM t WHERE t.a = x)` as `x IN (SELECT a FROM t)`, where no index makes the `correlated` plan cheap.
+fn hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Node) -> SqlResult<Option<Subplan>> {
+    let outer: Columns =
+        correlated.outer_columns.iter().copied().filter(|column| *column >= subquery.level_start).collect();
+    let (items, conditions) = items_of(&subquery.block.tree);
+    let mut from = Usage::new(&state.estimator);
+    let is_simple = subquery.block.is_plain() && subquery.block.output.is_empty() && correlated.is_repeatable;
+    if !is_simple || outer.is_empty() || from.trees(items).reads_any(&outer) {
+        return Ok(None);
+    }
+    let (local, joining): (Vec<_>, Vec<_>) =
+        conditions.iter().partition(|part| state.estimator.columns(part).is_disjoint(&outer));
+    let keys: Option<Vec<_>> = joining.into_iter().map(|part| hash_key(state, part, &from.assigned)).collect();
+    let Some(keys) = keys else { return Ok(None) };
+    let output = keys.iter().flat_map(|key| state.estimator.columns(key.inner.expr())).collect();
+    let block = Block::new(inner_join(items.to_vec(), local.into_iter().cloned().collect()), output);
+    let root = plan_root(state, &block, None)?;
+    let is_cheaper = root.estimate.total <= RUNS_PER_HASH_TABLE * correlated.estimate.total;
+    Ok(is_cheaper.then(|| new_subplan(SubplanKind::Hashed(keys), root, block.output)))
+}

@@ -1,0 +1,119 @@
+//! Simplifies FROM and WHERE. Relations are visited from right to left, because a LATERAL one reads those before it.
+
+use std::{mem, rc::Rc};
+
+use catalog::error::SqlResult;
+
+use super::{add_reads, fold, fold_conditions, join_removal::is_removable, simplify_assignments, simplify_block};
+use crate::{
+    access::TableRelation,
+    expression::{Columns, conjunction, take},
+    join::{DerivedRelation, DerivedSource, JoinTree},
+    logical::{
+        Derived, SetOperation, SetOperator, Usage, derived_keys, inner_join, no_rows, outer_join, planned_relation,
+        with_placeholders,
+    },
+    plan::{ColumnId, JoinType, Scalar},
+    state::PlannerState,
+    upper,
+};
+
+/// `read` has the registers that are read above the tree, and gets those that the tree reads.
+pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut Columns) -> SqlResult<JoinTree> {
+    Ok(match tree {
+        JoinTree::Table(table) => JoinTree::Table(simplify_table(state, table, read)?),
+        JoinTree::System(_) => tree,
+        JoinTree::Derived(mut relation) => {
+            if let DerivedSource::Subquery { id, .. } = relation.source {
+                simplify_derived(state, id, &mut relation, read)?;
+            }
+            read.extend(&relation.outer_columns);
+            JoinTree::Derived(relation)
+        }
+        JoinTree::Inner { items, conditions } => {
+            let conditions = fold_conditions(state, conditions)?;
+            // PostgreSQL does not plan a subquery under WHERE false, so its constants cannot fail.
+            if let ([JoinTree::Derived(relation)], [condition]) = (&items[..], &conditions[..])
+                && condition.as_const().is_some()
+                && let DerivedSource::Subquery { id, .. } = relation.source
+                && matches!(*state.derived[id], Derived::Block(_) | Derived::Set(_))
+            {
+                return Ok(planned_relation(no_rows(relation.columns.clone()), relation.columns.clone(), Vec::new()));
+            }
+            add_reads(state, read, &conditions);
+            let items: SqlResult<Vec<_>> =
+                items.into_iter().rev().map(|item| simplify_tree(state, item, read)).collect();
+            inner_join(items?.into_iter().rev(), conditions)
+        }
+        JoinTree::Outer { join_type, left, right, conditions } => {
+            let conditions = fold_conditions(state, conditions)?;
+            if join_type == JoinType::Left && is_removable(state, &right, &conditions, read) {
+                return simplify_tree(state, *left, read);
+            }
+            add_reads(state, read, &conditions);
+            let right = simplify_tree(state, *right, read)?;
+            outer_join(join_type, simplify_tree(state, *left, read)?, right, conditions)
+        }
+        JoinTree::Project { input, mut columns } => {
+            simplify_assignments(state, &mut columns, read)?;
+            with_placeholders(simplify_tree(state, *input, read)?, columns)
+        }
+    })
+}
+
+fn simplify_table(state: &mut PlannerState, mut table: TableRelation, read: &mut Columns) -> SqlResult<TableRelation> {
+    for level in &mut table.security {
+        *level = conjunction(fold_conditions(state, vec![take(level)])?);
+    }
+    for argument in table.sample.iter_mut().flat_map(|sample| sample.seed.iter_mut().chain([&mut sample.percentage])) {
+        let mut expr = argument.expr().clone();
+        fold(state, &mut expr)?;
+        add_reads(state, read, [&expr]);
+        *argument = Scalar::new(expr);
+    }
+    Ok(table)
+}
+
+fn simplify_derived(
+    state: &mut PlannerState,
+    id: usize,
+    relation: &mut DerivedRelation,
+    read: &Columns,
+) -> SqlResult<()> {
+    let mut derived = Rc::unwrap_or_clone(mem::take(&mut state.derived[id]));
+    match &mut derived {
+        Derived::Block(block) => {
+            block.output.retain(|column| read.contains(column));
+            simplify_block(state, block)?;
+        }
+        Derived::Set(set) => simplify_set(state, set, read)?,
+        Derived::Values(_, rows) => rows.iter_mut().flatten().try_for_each(|value| fold(state, value))?,
+        Derived::Functions(functions) => functions.calls.iter_mut().try_for_each(|(call, _)| fold(state, call))?,
+    }
+    let mut usage = Usage::new(&state.estimator);
+    relation.is_volatile = usage.derived(&derived).is_volatile;
+    // A volatile subquery runs for each outer row, even if its only LATERAL reference was in a column that nobody reads.
+    if !relation.is_volatile {
+        relation.outer_columns = usage.outer_columns();
+    }
+    (relation.columns, relation.unique_keys) = (derived.columns().to_vec(), derived_keys(&derived));
+    relation.source = match derived {
+        Derived::Values(columns, rows) => DerivedSource::Node(upper::plan_values(state, columns, rows)),
+        Derived::Functions(functions) => DerivedSource::Node(upper::plan_functions(state, functions)),
+        Derived::Block(_) | Derived::Set(_) => {
+            let pushable = upper::pushable_columns(state, &derived);
+            state.derived[id] = Rc::new(derived);
+            DerivedSource::Subquery { id, pushable }
+        }
+    };
+    Ok(())
+}
+
+fn simplify_set(state: &mut PlannerState, set: &mut SetOperation, read: &Columns) -> SqlResult<()> {
+    if set.kind == SetOperator::Union && set.all {
+        let kept: Vec<usize> = (0..set.columns.len()).filter(|at| read.contains(&set.columns[*at])).collect();
+        let narrow = |columns: &mut Vec<ColumnId>| *columns = kept.iter().map(|at| columns[*at]).collect();
+        set.inputs.iter_mut().map(|input| &mut input.output).chain([&mut set.columns]).for_each(narrow);
+    }
+    set.inputs.iter_mut().try_for_each(|input| simplify_block(state, input))
+}

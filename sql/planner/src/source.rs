@@ -1,0 +1,45 @@
+//! What the planning of writes and row locks needs from the planning of queries.
+
+use std::collections::BTreeMap;
+
+use catalog::error::SqlResult;
+use pg::tree::{Expr, Query};
+
+pub(crate) use crate::logical::RowMark;
+use crate::{
+    access::TableRelation,
+    plan::{Branch, Node, RecheckStep},
+    state::PlannerState,
+};
+
+/// Plans the parts of a write. The statement's WITH is in scope already; `write` and `ctes` of the given queries are ignored.
+pub(crate) trait QueryPlanner<'a> {
+    fn state(&mut self) -> &mut PlannerState<'a>;
+
+    /// Plans a whole query, such as the rows of INSERT, with one register for each target that is no junk.
+    fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch>;
+
+    /// Plans FROM and WHERE of a write whose table is the relation `target` of `query`.
+    fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource>;
+
+    /// Translates a clause over given rows, such as RETURNING. `rows` has the columns of each relation by attribute number.
+    /// Whole rows are built from them, and any other missing column is 0A000.
+    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
+}
+
+/// The rows that UPDATE, DELETE or MERGE looks at.
+pub(crate) struct WriteSource {
+    /// Computes no target.
+    pub node: Node,
+    /// The query's targets over the registers of `node`. rupg's id of a row version has become the row's key.
+    pub targets: Vec<Expr>,
+    /// The written table, with a register for each visible column and for each other [`crate::plan::ScanColumn`].
+    pub table: TableRelation,
+    pub recheck: Vec<RecheckStep>,
+}
+
+/// The folded expressions of a clause.
+pub(crate) struct Clause {
+    pub filter: Option<Expr>,
+    pub targets: Vec<Expr>,
+}

@@ -1,0 +1,143 @@
+//! What the caller gives the planner, and what all phases share while they plan one statement.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult},
+};
+use pg::{Runtime, Statement, Value, eval, tree::Expr};
+use table::statistics::TableStatistics;
+
+use crate::{
+    access::AccessCatalog,
+    cost::Estimator,
+    logical::{Derived, DerivedPath, SubLink},
+    plan::{ColumnId, ColumnarEngine, ColumnarMode, CtePlan, PlanColumn},
+};
+
+/// A statement with all that its plan depends on.
+#[derive(Clone, Copy)]
+pub struct PlanRequest<'a> {
+    /// The analysed statement.
+    pub statement: &'a Statement,
+    /// The catalog that it was analysed against.
+    pub catalog: &'a Arc<CatalogSnapshot>,
+    /// The snapshot of a transaction that is older than the catalog. Newer indexes lack its rows.
+    pub read_ts: Option<proto::Timestamp>,
+    /// Computes constants, and reports a cancel.
+    pub runtime: &'a Runtime<'a>,
+    /// The parameters of a custom plan, which become constants. `None` for a generic plan.
+    pub parameters: Option<&'a [Value]>,
+    /// For a generic plan: the parameters of one execution, or none. They only enter estimates.
+    pub example_parameters: &'a [Value],
+    /// Gives `None` for a table that was never analysed.
+    pub statistics: &'a dyn Fn(&Table) -> Option<Arc<TableStatistics>>,
+    /// `None` forbids columnar leaves.
+    pub columnar: Option<(&'a Arc<dyn ColumnarEngine>, ColumnarMode)>,
+    /// The caller will probably stop after so many rows. `None`: it reads all.
+    pub wanted_rows: Option<f64>,
+}
+
+/// The planner's state for one statement.
+pub(crate) struct PlannerState<'a> {
+    pub request: PlanRequest<'a>,
+    pub estimator: Estimator,
+    /// By [`ColumnId`].
+    pub columns: Vec<PlanColumn>,
+    /// The subqueries of expressions, by [`crate::plan::SubplanId`].
+    pub sublinks: Vec<SubLink>,
+    /// The relations of FROM that are no tables, by the id of [`crate::join::DerivedSource::Subquery`].
+    pub derived: Vec<Rc<Derived>>,
+    /// The plans that were made of `derived` so far. Without them, nested subqueries would be planned exponentially often.
+    pub derived_paths: Vec<DerivedPath>,
+    pub ctes: Vec<CtePlan>,
+    /// How many tables have got each name.
+    aliases: BTreeMap<String, usize>,
+}
+
+impl<'a> PlannerState<'a> {
+    pub fn new(request: PlanRequest<'a>) -> Self {
+        let (columns, sublinks, derived, derived_paths, ctes, aliases) = Default::default();
+        PlannerState {
+            request,
+            estimator: Estimator::new(request.example_parameters),
+            columns,
+            sublinks,
+            derived,
+            derived_paths,
+            ctes,
+            aliases,
+        }
+    }
+
+    /// 57014 after a cancel or a timeout.
+    pub fn check_interrupts(&self) -> SqlResult<()> {
+        Ok(self.request.runtime.host().interrupted()?)
+    }
+
+    /// A new register for a computed value.
+    pub fn new_column(&mut self, type_oid: u32) -> ColumnId {
+        self.named_column(type_oid, "", "")
+    }
+
+    /// A new register for a column of a relation.
+    pub fn named_column(&mut self, type_oid: u32, relation: &str, name: &str) -> ColumnId {
+        self.columns.push(PlanColumn { type_oid, relation: relation.to_owned(), name: name.to_owned() });
+        ColumnId(self.columns.len() as u32 - 1)
+    }
+
+    /// The name by which EXPLAIN tells a table with these registers from earlier ones of that name: `t`, `t_1`, `t_2`.
+    pub fn unique_alias(&mut self, name: &str, columns: impl Iterator<Item = ColumnId>) -> String {
+        let earlier = *self.aliases.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
+        let alias = if earlier == 0 { name.to_owned() } else { format!("{name}_{earlier}") };
+        columns.for_each(|column| self.columns[column.index()].relation.clone_from(&alias));
+        alias
+    }
+
+    /// The expression that reads a register.
+    pub fn column_expr(&self, column: ColumnId) -> Expr {
+        eval::column(column, self.columns[column.index()].type_oid, -1)
+    }
+
+    /// The stored table with this oid in the statement.
+    pub fn find_table(&self, oid: u32) -> Option<Table> {
+        let (schema, name) = self.names().relation(oid)?;
+        self.request.catalog.table(schema, name).cloned()
+    }
+
+    /// The same for a scan: only the indexes that the snapshot can read are public.
+    pub fn readable_table(&self, oid: u32) -> Option<Table> {
+        Some(self.request.catalog.readable_at(&self.find_table(oid)?, self.request.read_ts).into_owned())
+    }
+}
+
+impl AccessCatalog for PlannerState<'_> {
+    fn names(&self) -> &pg::Names {
+        self.request.statement.names()
+    }
+
+    fn runtime(&self) -> &Runtime<'_> {
+        self.request.runtime
+    }
+
+    fn table(&mut self, oid: u32) -> SqlResult<Table> {
+        self.readable_table(oid).ok_or_else(|| SqlError::internal(format!("the relation {oid} is no stored table")))
+    }
+
+    fn statistics(&mut self, table: &Table) -> Option<Arc<TableStatistics>> {
+        (self.request.statistics)(table)
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        PlannerState::check_interrupts(self)
+    }
+
+    fn new_column(&mut self, type_oid: u32) -> ColumnId {
+        PlannerState::new_column(self, type_oid)
+    }
+
+    fn estimator(&self) -> &Estimator {
+        &self.estimator
+    }
+}

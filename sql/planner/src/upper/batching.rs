@@ -1,0 +1,96 @@
+//! Correlated subqueries of a select list as lookup joins, so that one request reads for many rows.
+//!
+//! ```text
+//!   SELECT (SELECT count(*) FROM b WHERE b.a = a.id) FROM a     →     SELECT n FROM a LEFT JOIN LATERAL (SELECT count(*) n …) ON true
+//! ```
+
+use pg::{
+    eval,
+    tree::{Expr, ExprKind},
+};
+
+use crate::{
+    cost,
+    expression::{Assignments, Columns, as_subplan},
+    logical::SubLink,
+    plan::{JoinType, NestedLoop, Node, NodeKind, Subplan, SubplanId, SubplanKind},
+    state::PlannerState,
+};
+
+/// Each join stores the results of those before it, so further subqueries stay subplans.
+const MAX_JOINS: usize = 32;
+
+/// Joins `input` with the scalar subqueries that `assignments` run for each of its rows, and has them read the joined registers.
+pub(super) fn join_subqueries(state: &PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
+    let mut candidates = Vec::new();
+    assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
+    let mut own = Columns::new();
+    if candidates.is_empty() || input.estimate.rows <= 1.0 || !can_read_ahead(state, &input, &mut own) {
+        return input;
+    }
+    for id in candidates.into_iter().take(MAX_JOINS) {
+        let SubLink::Planned { plan, readers: 1, .. } = &state.sublinks[id.index()] else { continue };
+        if !is_lookup(plan, &own) {
+            continue;
+        }
+        for (_, expr) in assignments.iter_mut() {
+            expr.each_mut(0, &mut |part, _| {
+                if as_subplan(part) == Some(id) {
+                    *part = eval::column(plan.output[0], part.ty, part.typmod);
+                }
+                false
+            });
+        }
+        let shared = cost::shared_round_trips(&plan.root);
+        let mut estimate =
+            cost::per_row(input.estimate, (plan.root.estimate.total - shared).max(cost::GET), input.estimate.rows);
+        (estimate.startup, estimate.total) = (estimate.startup + shared, estimate.total + shared);
+        let (join_type, inner) = (JoinType::Left, plan.root.clone());
+        let join = NestedLoop { join_type, outer: input, inner, conditions: Vec::new(), is_batched: true };
+        input = Node::new(NodeKind::NestedLoop(join), estimate);
+    }
+    input
+}
+
+/// Finds the subplans that run whenever the expression is computed.
+fn unconditional_subplans(expr: &Expr, found: &mut Vec<SubplanId>) {
+    let certain_operands = match expr.kind {
+        ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) | ExprKind::Row(..) => usize::MAX,
+        ExprKind::Coalesce(_) => 1,
+        _ => 0,
+    };
+    found.extend(as_subplan(expr));
+    expr.children().into_iter().take(certain_operands).for_each(|operand| unconditional_subplans(operand, found));
+}
+
+/// No side effect comes of reading the node's rows early. Collects the registers that it assigns.
+fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> bool {
+    assigned.extend(node.assigned_columns());
+    let is_pure = match &*node.kind {
+        NodeKind::LockRows(_) => false,
+        NodeKind::CteScan(scan) => state.ctes[scan.cte].root.is_repeatable,
+        _ => !node.exprs().into_iter().any(|expr| state.estimator.is_volatile(expr)),
+    };
+    is_pure && node.inputs().into_iter().all(|input| can_read_ahead(state, input, assigned))
+}
+
+/// The subquery reads a table for each row with the registers `outer`, and cannot fail with a second row.
+fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
+    matches!(plan.kind, SubplanKind::Scalar)
+        && plan.root.is_repeatable
+        && cost::shared_round_trips(&plan.root) > 0.0
+        && plan.outer_columns.iter().any(|column| outer.contains(column))
+        && has_one_row_at_most(&plan.root)
+}
+
+fn has_one_row_at_most(node: &Node) -> bool {
+    match &*node.kind {
+        NodeKind::Scan(scan) => scan.is_unique_lookup(),
+        NodeKind::Aggregate(aggregate) => aggregate.keys.is_empty() && aggregate.grouping_sets.is_none(),
+        NodeKind::Limit(limit) if limit.ties.is_empty() => {
+            limit.count.as_ref().and_then(|count| count.expr().as_const()?.as_i64()) == Some(1)
+        }
+        NodeKind::Project(_) | NodeKind::Filter(_) => node.inputs().into_iter().all(has_one_row_at_most),
+        _ => false,
+    }
+}

@@ -1,0 +1,118 @@
+//! Which order and how many rows each step of a block wants of the step below.
+
+use pg::tree::Expr;
+
+use super::stream::common_prefix;
+use crate::{
+    access::Goal,
+    cost,
+    expression::{Columns, returns_set, substitute},
+    logical::{Block, Grouping, LimitClause, WindowClause},
+    plan::SortKey,
+    state::PlannerState,
+};
+
+/// The expected size of a group, before the joins have been planned.
+const ROWS_PER_GROUP: f64 = 10.0;
+
+/// A [`Goal`] whose keys are registers.
+#[derive(Clone, Default)]
+pub(super) struct Demand {
+    pub order: Vec<SortKey>,
+    pub can_hash: bool,
+    pub rows: Option<f64>,
+}
+
+impl Demand {
+    pub fn below_filter(&self, state: &PlannerState, conditions: &[Expr]) -> Demand {
+        let rows = self.rows.map(|rows| rows / state.estimator.selectivity(conditions));
+        Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
+    }
+
+    /// The demand of a step that needs `order`, and reads `fan_in` rows for each that it yields.
+    fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
+        // A full sort above the step reads all rows.
+        let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
+        Demand { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
+    }
+}
+
+/// The expected value of OFFSET or LIMIT; `None` without one, and for NULL.
+pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
+    match bound.as_ref()?.as_const() {
+        Some(rows) => rows.as_i64().map(|rows| rows.max(0) as f64),
+        None => Some(cost::UNKNOWN_LIMIT),
+    }
+}
+
+/// How many rows OFFSET and LIMIT read, for a reader of `wanted` rows.
+pub(super) fn rows_below_limit(limit: &LimitClause, wanted: Option<f64>) -> Option<f64> {
+    let rows = bound_rows(&limit.count).into_iter().chain(wanted).reduce(f64::min)?;
+    Some((rows + bound_rows(&limit.offset).unwrap_or(0.0)).max(1.0))
+}
+
+/// The keys in this order, each once.
+fn merged<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
+    let mut order = Vec::new();
+    for key in keys {
+        if !order.contains(key) {
+            order.push(key.clone());
+        }
+    }
+    order
+}
+
+/// The order in which the first row of each key is the one that DISTINCT ON keeps.
+pub(super) fn distinct_order(block: &Block) -> Vec<SortKey> {
+    merged(block.distinct.iter().chain(&block.sort))
+}
+
+pub(super) fn window_order(window: &WindowClause) -> Vec<SortKey> {
+    merged(window.partition.iter().chain(&window.order))
+}
+
+/// The keys of GROUP BY, those with which ORDER BY starts first.
+pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
+    merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
+}
+
+/// The goal of a block's joins, and its order as registers. `computed` are the registers that the block assigns above the joins.
+pub(super) fn of_joins(
+    state: &PlannerState,
+    block: &Block,
+    reader: &Demand,
+    computed: &Columns,
+) -> (Goal, Vec<SortKey>) {
+    let mut demand = reader.clone();
+    if !block.sort.is_empty() || block.limit.is_present() || !block.row_marks.is_empty() {
+        demand = demand.below(block.sort.clone(), false, 1.0);
+    }
+    demand.rows = rows_below_limit(&block.limit, demand.rows);
+    if !block.distinct.is_empty() {
+        let can_hash = !block.is_distinct_on;
+        // Hashed rows stream, so a LIMIT without an order has no use for sorted ones.
+        let is_streaming = can_hash && demand.order.is_empty() && demand.rows.is_some();
+        demand = demand.below(if is_streaming { Vec::new() } else { distinct_order(block) }, can_hash, ROWS_PER_GROUP);
+    }
+    for window in block.windows.iter().rev() {
+        match window_order(window) {
+            order if order.is_empty() => demand.rows = None,
+            order => demand = demand.below(order, false, 1.0),
+        }
+    }
+    match &block.grouping {
+        Some(grouping) if grouping.keys.is_empty() || grouping.sets.is_some() => demand = Demand::default(),
+        Some(grouping) => demand = demand.below(group_order(block, grouping), true, ROWS_PER_GROUP),
+        None => {}
+    }
+    let over_joins = |key: &SortKey| {
+        let mut expr = state.column_expr(key.column);
+        block.row_assignments().for_each(|assignments| substitute(&mut expr, assignments));
+        let is_known = state.estimator.columns(&expr).is_disjoint(computed) && !returns_set(&expr);
+        (is_known && !state.estimator.is_volatile(&expr)).then(|| (expr, key.order.clone()))
+    };
+    let order: Vec<_> = demand.order.iter().map_while(over_joins).collect();
+    let rows = demand.rows.filter(|_| !order.is_empty() || demand.order.is_empty());
+    demand.order.truncate(order.len());
+    (Goal { order, can_hash: demand.can_hash, rows }, demand.order)
+}

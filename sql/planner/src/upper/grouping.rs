@@ -1,0 +1,74 @@
+//! Aggregates and windows.
+
+use pg::{
+    aggregate::AggregateCall,
+    tree::{Expr, ExprKind},
+    window::{WindowCall, WindowFrame},
+};
+
+use super::{
+    goal::{group_order, window_order},
+    projection::project,
+    stream::{Stream, group_count, row_cost},
+};
+use crate::{
+    cost,
+    expression::Assignments,
+    logical::{Block, Grouping, WindowClause},
+    plan::{Aggregate, Node, NodeKind, Window},
+    state::PlannerState,
+};
+
+/// PostgreSQL never hashes groups for a call with DISTINCT or ORDER BY. Up to so many rows, its order of groups costs little.
+const SORTED_GROUP_ROWS: f64 = 1000.0;
+
+/// The groups before HAVING. They stream if the input is sorted by their keys, and are hashed otherwise.
+pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, grouping: &Grouping) -> Stream {
+    let Grouping { keys, sets, .. } = grouping;
+    let mut input = project(state, input, grouping.inputs.clone());
+    let is_small = input.node.estimate.rows <= SORTED_GROUP_ROWS && sets.is_none();
+    if is_small && !input.is_grouped_by(keys) && grouping.calls.iter().any(|(_, call)| sorts_rows(call)) {
+        input = input.sort(&group_order(block, grouping), None);
+    }
+    let (is_sorted, below) = (sets.is_none() && input.is_grouped_by(keys), input.node.estimate);
+    let mut per_row = calls_cost(state, &grouping.calls) + keys.len() as f64 * cost::OPERATOR;
+    per_row += if is_sorted { 0.0 } else { cost::HASH_BUILD };
+    let estimate = match sets {
+        Some(all) => {
+            let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), below.rows));
+            cost::blocking(below, per_row * all.sets.len() as f64, rows.sum())
+        }
+        None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, below.rows)),
+        None => cost::blocking(below, per_row, group_count(state, keys, below.rows)),
+    };
+    let calls = grouping.calls.iter().map(|(column, call)| (*column, AggregateCall::new(call.clone()))).collect();
+    let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };
+    let order = input.order.into_iter().take_while(|key| is_sorted && keys.contains(key)).collect();
+    Stream { node: Node::new(NodeKind::Aggregate(aggregate), estimate), order }
+}
+
+fn sorts_rows(call: &Expr) -> bool {
+    matches!(&call.kind, ExprKind::Agg(call) if !call.order.is_empty() || !call.distinct.is_empty())
+}
+
+fn calls_cost(state: &PlannerState, calls: &Assignments) -> f64 {
+    row_cost(state, calls.iter().map(|(_, call)| call)) + calls.len() as f64 * cost::OPERATOR
+}
+
+pub(super) fn window(state: &PlannerState, input: Stream, clause: &WindowClause) -> Stream {
+    let keys = window_order(clause);
+    let Stream { node: input, order } = input.sort(&keys, None);
+    let per_row = calls_cost(state, &clause.calls) + 2.0 * cost::ROW;
+    let estimate = match keys.is_empty() {
+        true => cost::blocking(input.estimate, per_row, input.estimate.rows),
+        false => cost::per_row(input.estimate, per_row, input.estimate.rows),
+    };
+    let window = Window {
+        input,
+        partition: clause.partition.clone(),
+        order: clause.order.clone(),
+        frame: WindowFrame::new(clause.frame.clone()),
+        calls: clause.calls.iter().map(|(column, call)| (*column, WindowCall::new(call.clone()))).collect(),
+    };
+    Stream { node: Node::new(NodeKind::Window(window), estimate), order }
+}

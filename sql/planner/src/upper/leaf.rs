@@ -1,0 +1,71 @@
+//! VALUES and functions in FROM.
+
+use pg::{
+    Value,
+    eval::SetCall,
+    tree::{self, Expr, ExprKind, Volatility},
+};
+
+use super::stream::row_cost;
+use crate::{
+    cost,
+    logical::FunctionCalls,
+    plan::{ColumnId, Estimate, FunctionScan, Materialize, Node, NodeKind, Scalar, Values},
+    state::PlannerState,
+};
+
+/// The expected length of an array that is no constant, as in PostgreSQL.
+const UNKNOWN_ELEMENTS: f64 = 10.0;
+/// The expected rows of any other built-in function. Most expand one JSON value or one text.
+const UNKNOWN_ROWS: f64 = 100.0;
+
+pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Vec<Vec<Expr>>) -> Node {
+    let estimate = estimate(state, &columns, rows.len() as f64, 0.0);
+    let rows = rows.into_iter().map(|row| row.into_iter().map(Scalar::new).collect()).collect();
+    Node::new(NodeKind::Values(Values { columns, rows }), estimate)
+}
+
+pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> Node {
+    let FunctionCalls { alias, calls, columns, is_nested } = functions;
+    // PostgreSQL calls a function again only if its arguments depend on an outer row.
+    let is_stored = is_nested
+        && calls.iter().all(|(call, _)| state.estimator.columns(call).is_empty())
+        && calls.iter().any(|(call, _)| matches!(tree::behaviour(call), (Volatility::Volatile, _) | (_, true)));
+    let rows = calls.iter().map(|(call, _)| call_rows(state, call)).fold(1.0, f64::max);
+    let estimate = estimate(state, &columns, rows, row_cost(state, calls.iter().map(|(call, _)| call)));
+    let mut columns = columns.into_iter();
+    let calls = calls.into_iter().map(|(call, definitions)| {
+        (SetCall::in_from(call, &definitions), columns.by_ref().take(definitions.len()).collect())
+    });
+    let calls = calls.collect();
+    let input = Node::new(NodeKind::FunctionScan(FunctionScan { alias, calls, ordinality: columns.next() }), estimate);
+    if is_stored { Node::new(NodeKind::Materialize(Materialize { input }), estimate) } else { input }
+}
+
+fn estimate(state: &PlannerState, columns: &[ColumnId], rows: f64, startup: f64) -> Estimate {
+    Estimate { rows, width: state.estimator.width(columns.iter().copied()), startup, total: startup + rows * cost::ROW }
+}
+
+/// The expected number of rows of a call.
+pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
+    let ExprKind::Func(call) = &expr.kind else { return 1.0 };
+    let Some(function) = tree::function(call.oid).filter(|_| call.retset) else { return 1.0 };
+    let known = match (function.name, call.args.first().map(|first| &first.kind)) {
+        ("generate_series", _) => series_length(&call.args),
+        ("unnest", Some(ExprKind::Const(Value::Array(array)))) => Some(array.values.len() as f64),
+        ("unnest", Some(ExprKind::Array { elements, multidims: false, .. })) => Some(elements.len() as f64),
+        ("unnest", _) => Some(UNKNOWN_ELEMENTS),
+        _ => None,
+    };
+    state.request.statement.names().function_rows(call.oid).or(known).unwrap_or(UNKNOWN_ROWS).max(1.0)
+}
+
+fn series_length(arguments: &[Expr]) -> Option<f64> {
+    let numbers: Option<Vec<f64>> =
+        arguments.iter().map(|argument| Some(argument.as_const()?.as_i64()? as f64)).collect();
+    match numbers?[..] {
+        [first, last] => Some(last - first + 1.0),
+        [first, last, step] if step != 0.0 => Some(((last - first) / step).floor() + 1.0),
+        _ => None,
+    }
+}

@@ -1,0 +1,110 @@
+//! Joins whose rows are locked above them. After a wait, the block's conditions are tested again on the newest version of the row.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::tree::{Expr, Strength};
+
+use crate::{
+    access::{Goal, Path},
+    cost::Estimator,
+    expression::{Columns, conjunction},
+    join::{self, JoinProblem, JoinTree},
+    logical::{RowMark, each_part, table_columns, tree_columns},
+    plan::{JoinType, RecheckStep, Scalar},
+    state::PlannerState,
+};
+
+/// Plans a tree, and its re-check for the tables whose registers are `locked`.
+pub(crate) fn plan_joins(
+    state: &mut PlannerState,
+    tree: JoinTree,
+    mut needed: Columns,
+    goal: Goal,
+    locked: Columns,
+) -> SqlResult<(Path, Vec<RecheckStep>)> {
+    needed.extend(&locked);
+    let mut recheck = Recheck { estimator: &state.estimator, changed: locked, steps: Vec::new() };
+    if !recheck.changed.is_empty() {
+        let conditions = recheck.visit(&tree);
+        recheck.steps.extend(conditions.into_iter().map(|condition| RecheckStep::Condition(Scalar::new(condition))));
+    }
+    let steps = recheck.steps;
+    needed.extend(steps.iter().flat_map(|step| state.estimator.columns(step.scalar().expr())));
+    Ok((join::plan(state, JoinProblem { tree, needed, goal })?, steps))
+}
+
+struct Recheck<'e> {
+    estimator: &'e Estimator,
+    /// The registers that a newer version can change.
+    changed: Columns,
+    steps: Vec<RecheckStep>,
+}
+
+impl Recheck<'_> {
+    fn can_change(&self, expr: &Expr) -> bool {
+        !self.estimator.columns(expr).is_disjoint(&self.changed) || self.estimator.is_volatile(expr)
+    }
+
+    fn affected(&self, mut below: Vec<Expr>, own: &[Expr]) -> Vec<Expr> {
+        below.extend(own.iter().filter(|condition| self.can_change(condition)).cloned());
+        below
+    }
+
+    /// Adds the steps that bring the tree's registers up to date. Returns what must hold for its row to exist.
+    fn visit(&mut self, tree: &JoinTree) -> Vec<Expr> {
+        match tree {
+            JoinTree::Table(table) => self.affected(Vec::new(), &table.security),
+            JoinTree::System(_) | JoinTree::Derived(_) => Vec::new(),
+            JoinTree::Inner { items, conditions } => {
+                let below = items.iter().flat_map(|item| self.visit(item)).collect();
+                self.affected(below, conditions)
+            }
+            JoinTree::Project { input, columns } => {
+                let below = self.visit(input);
+                for (column, expr) in columns {
+                    if self.can_change(expr) {
+                        self.changed.insert(*column);
+                        self.steps.push(RecheckStep::Assign(*column, Scalar::new(expr.clone())));
+                    }
+                }
+                below
+            }
+            // PostgreSQL looks for no new match: the row had none, and so it has none.
+            JoinTree::Outer { join_type: JoinType::Anti, left, .. } => self.visit(left),
+            JoinTree::Outer { join_type, left, right, conditions } => {
+                let (mut below, of_right) = (self.visit(left), self.visit(right));
+                let on = self.affected(of_right, conditions);
+                if *join_type == JoinType::Semi {
+                    below.extend(on);
+                } else if !on.is_empty() {
+                    let columns = Vec::from_iter(tree_columns(right));
+                    self.changed.extend(&columns);
+                    self.steps.push(RecheckStep::OuterJoin(Scalar::new(conjunction(on)), columns));
+                }
+                below
+            }
+        }
+    }
+}
+
+/// 0A000 for a locked table that an outer join can leave without a row.
+pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult<()> {
+    if marks.is_empty() {
+        return Ok(());
+    }
+    let mut nullable = Columns::new();
+    each_part(tree, &mut |part| match part {
+        JoinTree::Outer { join_type: JoinType::Full, .. } => nullable.extend(tree_columns(part)),
+        JoinTree::Outer { right, .. } => nullable.extend(tree_columns(right)),
+        _ => {}
+    });
+    let is_nullable = |mark: &&RowMark| table_columns(&mark.table).any(|column| nullable.contains(&column));
+    let clause = match marks.iter().find(is_nullable).map(|mark| mark.strength) {
+        None => return Ok(()),
+        Some(Strength::KeyShare) => "FOR KEY SHARE",
+        Some(Strength::Share) => "FOR SHARE",
+        Some(Strength::NoKeyUpdate) => "FOR NO KEY UPDATE",
+        Some(Strength::Update) => "FOR UPDATE",
+    };
+    let message = format!("{clause} cannot be applied to the nullable side of an outer join");
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}

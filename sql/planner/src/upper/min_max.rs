@@ -1,0 +1,83 @@
+//! `min` and `max` from the end of an index (PostgreSQL's `preprocess_minmax_aggregates`).
+//!
+//! ```text
+//!   SELECT max(a) FROM t     →     SELECT max(a) FROM (SELECT a FROM t WHERE a IS NOT NULL ORDER BY a DESC LIMIT 1)
+//! ```
+
+use catalog::error::SqlResult;
+use pg::{
+    Value,
+    aggregate::AggregateCall,
+    eval::SortOrder,
+    oid,
+    tree::{self, Expr, ExprKind},
+};
+
+use super::stream::Stream;
+use crate::{
+    access::Goal,
+    cost,
+    expression::is_not_null,
+    join::{self, JoinProblem, JoinTree},
+    logical::{Grouping, LimitClause, Usage, inner_join, items_of},
+    plan::{Aggregate, ColumnId, Estimate, JoinType, NestedLoop, Node, NodeKind},
+    state::PlannerState,
+};
+
+/// The cheaper of `plain`, which aggregates all rows, and one short scan for each call.
+pub(super) fn choose(
+    state: &mut PlannerState,
+    plain: Stream,
+    tree: &JoinTree,
+    grouping: &Grouping,
+) -> SqlResult<Stream> {
+    let applies = grouping.keys.is_empty()
+        && grouping.sets.is_none()
+        && matches!(items_of(tree).0, [JoinTree::Table(table)] if table.sample.is_none())
+        && grouping.calls.iter().all(|(_, call)| as_extremum(call).is_some())
+        && !Usage::new(&state.estimator).trees([tree]).assignments(&grouping.calls).is_volatile;
+    if !applies {
+        return Ok(plain);
+    }
+    let parts: SqlResult<Option<Vec<Node>>> =
+        grouping.calls.iter().map(|(column, call)| plan_call(state, tree, *column, call)).collect();
+    let combined = parts?.into_iter().flatten().reduce(|outer, inner| {
+        let total = outer.estimate.total + inner.estimate.total;
+        let estimate = Estimate { startup: total, total, ..outer.estimate };
+        let join = NestedLoop { join_type: JoinType::Inner, outer, inner, conditions: Vec::new(), is_batched: false };
+        Node::new(NodeKind::NestedLoop(join), estimate)
+    });
+    Ok(combined.filter(|node| node.estimate.total < plain.node.estimate.total).map_or(plain, Stream::unordered))
+}
+
+/// The argument of a built-in `min` or `max`, and whether it is `max`.
+fn as_extremum(call: &Expr) -> Option<(&Expr, bool)> {
+    let ExprKind::Agg(call) = &call.kind else { return None };
+    let ([argument], None, []) = (&call.args[..], &call.filter, &call.order[..]) else { return None };
+    let name = tree::function(call.oid).filter(|_| pg::oids::object_of(call.oid).is_none())?.name;
+    (matches!(name, "min" | "max") && !pg::operators::is_row_type(argument.ty)).then_some((argument, name == "max"))
+}
+
+/// `None` if no index has the argument's order.
+fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: &Expr) -> SqlResult<Option<Node>> {
+    let Some((argument, descending)) = as_extremum(call) else { return Ok(None) };
+    for nulls_first in [descending, !descending] {
+        let mut order = SortOrder::ascending(argument.ty);
+        (order.descending, order.nulls_first) = (descending, nulls_first);
+        let problem = JoinProblem {
+            tree: inner_join([tree.clone()], vec![is_not_null(argument.clone())]),
+            needed: state.estimator.columns(argument),
+            goal: Goal { order: vec![(argument.clone(), order)], can_hash: false, rows: Some(1.0) },
+        };
+        let path = join::plan(state, problem)?;
+        if path.presorted > 0 {
+            let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
+            let input = Stream::unordered(path.node).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
+            let estimate = cost::blocking(input.estimate, cost::OPERATOR, 1.0);
+            let calls = vec![(column, AggregateCall::new(call.clone()))];
+            let aggregate = Aggregate { input, keys: Vec::new(), is_sorted: true, calls, grouping_sets: None };
+            return Ok(Some(Node::new(NodeKind::Aggregate(aggregate), estimate)));
+        }
+    }
+    Ok(None)
+}

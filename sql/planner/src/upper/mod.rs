@@ -1,0 +1,127 @@
+//! Plans a query block above its joins (PostgreSQL's upper planner).
+//!
+//! ```text
+//!   joins ─► groups ─► windows ─► keys ─► DISTINCT ─► ORDER BY ─► row locks ─► postponed targets ─► LIMIT
+//! ```
+//!
+//! The joins are asked for the order of the first step that needs one. Each step sorts only what its input leaves unsorted.
+
+mod batching;
+mod goal;
+mod grouping;
+mod leaf;
+mod locking;
+mod min_max;
+mod projection;
+mod push_down;
+mod set_operation;
+mod stream;
+mod subquery;
+
+use std::borrow::Cow;
+
+use catalog::error::SqlResult;
+pub(crate) use leaf::{plan_functions, plan_values};
+pub(crate) use locking::plan_joins;
+use pg::tree::Expr;
+pub(crate) use push_down::pushable_columns;
+
+use self::{
+    goal::{Demand, distinct_order},
+    stream::{Stream, common_prefix},
+};
+use crate::{
+    columnar::{self, Offer},
+    expression::Columns,
+    logical::{Block, Usage, reduce_outer_joins, table_columns},
+    modify,
+    plan::{Node, RecheckStep, Scalar},
+    state::PlannerState,
+};
+
+/// Plans a simplified block for a reader of so many rows; `None` for all.
+pub(crate) fn plan_query(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlResult<Node> {
+    Ok(plan_block(state, block, Vec::new(), &Demand { rows, ..Demand::default() })?.node)
+}
+
+/// Plans the rows of a block that meet `conditions`, which read its output.
+fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, demand: &Demand) -> SqlResult<Stream> {
+    state.check_interrupts()?;
+    let mut restricted = Cow::Borrowed(block);
+    let above = push_down::push_into_block(state, &mut restricted, conditions.clone())?;
+    let stream = plan_clauses(state, &restricted, &demand.below_filter(state, &above))?.filter(state, above);
+    let Some(origin) = block.origin.as_ref().filter(|_| conditions.is_empty() || !block.is_barrier) else {
+        return Ok(stream);
+    };
+    let order = if conditions.is_empty() { block.sort.clone() } else { Vec::new() };
+    let offer = Offer {
+        columns: &block.output,
+        wanted_rows: demand.rows,
+        loses_order: !demand.can_hash
+            && common_prefix(&stream.order, &demand.order) > common_prefix(&order, &demand.order),
+        only_projects: block.is_plain() && conditions.is_empty(),
+    };
+    let leaf = columnar::choose(state, &stream.node, offer, || origin.result_query(&block.output, &conditions));
+    Ok(leaf.map_or(stream, |node| Stream { node, order }))
+}
+
+fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<Stream> {
+    let (mut stream, mut recheck) = plan_from(state, block, demand)?;
+    if let Some(grouping) = &block.grouping {
+        stream = grouping::aggregate(state, stream, block, grouping);
+        stream = min_max::choose(state, stream, &block.tree, grouping)?.filter(state, grouping.having.clone());
+    }
+    stream = projection::project(state, stream, block.window_keys.clone());
+    for window in &block.windows {
+        stream = grouping::window(state, stream, window);
+    }
+    let (early, mut postponed) = projection::split(state, block);
+    if !block.row_marks.is_empty() {
+        recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
+    }
+    stream = projection::project(state, stream, early);
+    if block.is_distinct_on {
+        stream = stream.sort(&distinct_order(block), None);
+    }
+    if !block.distinct.is_empty() {
+        stream = stream.distinct(state, &block.distinct);
+    }
+    stream = stream.sort(&block.sort, goal::rows_below_limit(&block.limit, None));
+    if !block.row_marks.is_empty() {
+        // As in PostgreSQL, a volatile target runs before the lock, and again for a newer version of the row.
+        let volatile = Vec::from_iter(postponed.extract_if(.., |(_, expr)| state.estimator.is_volatile(expr)));
+        recheck.extend(volatile.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
+        stream = projection::project(state, stream, volatile);
+        // A newer version of a row may have other keys, so the order is no longer certain.
+        stream = Stream::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
+    }
+    stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);
+    stream.node.estimate.width = state.estimator.width(block.output.iter().copied());
+    Ok(stream)
+}
+
+/// Plans FROM and WHERE, with the re-check for the block's locking clause.
+fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<(Stream, Vec<RecheckStep>)> {
+    let tree = reduce_outer_joins(block.tree.clone());
+    locking::check_outer_joins(&tree, &block.row_marks)?;
+    let mut usage = Usage::new(&state.estimator);
+    usage.clauses(block).read.extend(&block.output);
+    let columns = usage.outer_columns();
+    let (goal, mut order) = goal::of_joins(state, block, demand, &usage.assigned);
+    let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
+    let (wanted_rows, can_hash, is_ordered) = (goal.rows, goal.can_hash, !goal.order.is_empty());
+    let (path, recheck) = plan_joins(state, tree, columns.iter().copied().collect(), goal, locked)?;
+    let offer = Offer {
+        columns: &columns,
+        wanted_rows: wanted_rows.filter(|_| !is_ordered || path.presorted > 0),
+        loses_order: path.presorted > 0 && !can_hash,
+        only_projects: false,
+    };
+    if let Some(origin) = block.origin.as_ref().filter(|_| block.row_marks.is_empty())
+        && let Some(leaf) = columnar::choose(state, &path.node, offer, || origin.join_query(&columns))
+    {
+        return Ok((Stream::unordered(leaf), recheck));
+    }
+    order.truncate(path.presorted);
+    Ok((Stream { node: path.node, order }, recheck))
+}

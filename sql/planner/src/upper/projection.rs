@@ -1,0 +1,80 @@
+//! Where and how the targets of a block are computed.
+
+use std::mem;
+
+use pg::{
+    eval::{self, SetCall},
+    tree::{Expr, ExprKind},
+};
+
+use super::{
+    leaf::call_rows,
+    stream::{Stream, row_cost},
+};
+use crate::{
+    cost,
+    expression::{Assignments, Columns, returns_set},
+    logical::Block,
+    plan::{ColumnId, Node, NodeKind, Project, ProjectSet, Scalar},
+    state::PlannerState,
+};
+
+/// A target that costs more than so many operators is computed only for the rows within LIMIT, as in PostgreSQL.
+const CHEAP_OPERATORS: f64 = 10.0;
+
+/// The targets that are computed before DISTINCT and ORDER BY, and those after (PostgreSQL's `make_sort_input_target`).
+pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assignments) {
+    let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
+    // Set-returning functions run side by side, so they all stand on one side of the sort.
+    let sorts_sets = block.projection.iter().any(|(column, expr)| keys.contains(column) && returns_set(expr));
+    let is_postponed = |column: &ColumnId, expr: &Expr| match () {
+        _ if keys.contains(column) => false,
+        _ if !block.row_marks.is_empty() => true,
+        _ if block.sort.is_empty() => false,
+        _ if returns_set(expr) => !sorts_sets,
+        _ if state.estimator.is_volatile(expr) => true,
+        _ => block.limit.count.is_some() && state.estimator.cost(expr) > CHEAP_OPERATORS * cost::OPERATOR,
+    };
+    block.projection.iter().cloned().partition(|(column, expr)| !is_postponed(column, expr))
+}
+
+/// Computes `assignments` for each row. Each level of nested set-returning functions gets a node, the innermost first.
+pub(super) fn project(
+    state: &mut PlannerState,
+    Stream { mut node, order }: Stream,
+    mut assignments: Assignments,
+) -> Stream {
+    while assignments.iter().any(|(_, expr)| returns_set(expr)) {
+        let calls = take_innermost_sets(state, &mut assignments);
+        let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
+        let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
+        let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
+        let calls = calls.into_iter().map(|(column, call)| (column, SetCall::in_select_list(call))).collect();
+        node = Node::new(NodeKind::ProjectSet(ProjectSet { input: node, calls }), estimate);
+    }
+    if !assignments.is_empty() {
+        node = super::batching::join_subqueries(state, node, &mut assignments);
+        let per_row = row_cost(state, assignments.iter().map(|(_, expr)| expr));
+        let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows);
+        let columns = assignments.into_iter().map(|(column, expr)| (column, Scalar::new(expr))).collect();
+        node = Node::new(NodeKind::Project(Project { input: node, columns }), estimate);
+    }
+    Stream { node, order }
+}
+
+/// Replaces the set-returning calls without set-returning arguments by registers.
+fn take_innermost_sets(state: &mut PlannerState, assignments: &mut Assignments) -> Assignments {
+    let is_innermost =
+        |expr: &Expr| matches!(&expr.kind, ExprKind::Func(call) if call.retset && !call.args.iter().any(returns_set));
+    let mut calls: Assignments = assignments.extract_if(.., |(_, expr)| is_innermost(expr)).collect();
+    for (_, expr) in assignments {
+        expr.each_mut(0, &mut |part, _| {
+            if is_innermost(part) {
+                let column = state.new_column(part.ty);
+                calls.push((column, mem::replace(part, eval::column(column, part.ty, part.typmod))));
+            }
+            false
+        });
+    }
+    calls
+}

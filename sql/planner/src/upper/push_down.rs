@@ -1,0 +1,107 @@
+//! Moves the conditions on a subquery's columns into it, and those of HAVING into WHERE, where that changes no row.
+//!
+//! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`, except that a volatile condition never moves.
+
+use std::{borrow::Cow, mem};
+
+use catalog::error::SqlResult;
+use pg::{eval::as_column, operators::without_relabeling, tree::Expr};
+
+use crate::{
+    access::Condition,
+    expression::{Assignments, has_subplan, into_conjuncts, may_copy, node_count, returns_set, substitute},
+    logical::{Block, Derived, Grouping, SetOperation, SetOperator, inner_join, take_tree},
+    plan::{ColumnId, SortKey},
+    state::PlannerState,
+};
+
+/// Adds conditions on the output to a block. Returns those that must be tested above it.
+pub(super) fn push_into_block(
+    state: &PlannerState,
+    block: &mut Cow<Block>,
+    conditions: Vec<Expr>,
+) -> SqlResult<Vec<Expr>> {
+    let (mut above, mut below) = (Vec::new(), Vec::new());
+    for condition in conditions {
+        match below_targets(state, block, &condition) {
+            Some(moved) if moved == condition => below.push(moved),
+            Some(moved) => below.extend(into_conjuncts(pg::fold::condition(moved, None, state.request.runtime)?)),
+            None => above.push(condition),
+        }
+    }
+    if below.is_empty() && block.grouping.as_ref().is_none_or(|grouping| grouping.having.is_empty()) {
+        return Ok(above);
+    }
+    let block = block.to_mut();
+    if let Some(grouping) = &mut block.grouping {
+        for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
+            let moved = below_groups(state, grouping, &condition);
+            // Without keys there is a group even of no rows, which the condition must still reject.
+            if moved.is_none() || grouping.keys.is_empty() {
+                grouping.having.push(condition);
+            }
+            below.extend(moved);
+        }
+    }
+    block.origin.take_if(|_| !below.is_empty());
+    block.tree = inner_join([take_tree(&mut block.tree)], below);
+    Ok(above)
+}
+
+/// An expression over the inputs of `assignments`. `None` if it could then have another value, or if a subplan needs their registers.
+pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
+    let size = node_count(&expr);
+    substitute(&mut expr, assignments);
+    if !may_copy(&expr) && node_count(&expr) > size {
+        return None;
+    }
+    let read = state.estimator.columns(&expr);
+    let is_complete = assignments.iter().all(|(column, _)| !read.contains(column));
+    (is_complete && !returns_set(&expr) && !state.estimator.is_volatile(&expr)).then_some(expr)
+}
+
+/// A condition on the output as one of HAVING, or of WHERE in a block without groups.
+fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
+    let read = state.estimator.columns(condition);
+    let own = || read.iter().filter(|column| block.output.contains(column));
+    let reads_only = |keys: &[SortKey]| own().all(|column| keys.iter().any(|key| key.column == *column));
+    let reads_row = |expr: &Expr| state.estimator.reads(expr, |column| block.output.contains(&column));
+    let is_safe = !block.limit.is_present()
+        && (!block.is_barrier || Condition::new(condition.clone(), &state.estimator).is_leakproof(&reads_row))
+        && (!block.is_distinct_on || reads_only(&block.distinct))
+        && block.windows.iter().all(|window| reads_only(&window.partition));
+    let moved = below_assignments(state, &block.projection, is_safe.then(|| condition.clone())?)?;
+    below_assignments(state, &block.window_keys, moved)
+}
+
+/// A condition of HAVING as one of WHERE.
+fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> Option<Expr> {
+    let read = state.estimator.columns(condition);
+    let reads_calls = grouping.calls.iter().any(|(column, _)| read.contains(column));
+    // A subquery would run for each row, not for each group.
+    let is_costly = has_subplan(condition) && state.estimator.cost(condition) > crate::cost::ROUND_TRIP;
+    if grouping.sets.is_some() || reads_calls || is_costly {
+        return None;
+    }
+    below_assignments(state, &grouping.inputs, condition.clone())
+}
+
+/// A condition on the result may be applied to each input instead.
+pub(super) fn passes_conditions(set: &SetOperation) -> bool {
+    matches!(set.kind, SetOperator::Union | SetOperator::Intersect)
+}
+
+/// The columns whose join conditions reach the FROM of a subquery.
+pub(crate) fn pushable_columns(state: &PlannerState, derived: &Derived) -> Vec<ColumnId> {
+    let in_from = |block: &Block, at: usize| {
+        let expr = below_targets(state, block, &state.column_expr(block.output[at]))?;
+        block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
+    };
+    let is_pushable = |at: &usize| match derived {
+        // PostgreSQL pushes no join condition into such a block, so its WHERE may be what keeps a target from failing.
+        Derived::Block(block) => in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some()),
+        Derived::Set(set) => passes_conditions(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some()),
+        Derived::Values(..) | Derived::Functions(_) => false,
+    };
+    (0..derived.columns().len()).filter(is_pushable).map(|at| derived.columns()[at]).collect()
+}

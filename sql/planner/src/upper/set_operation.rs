@@ -1,0 +1,111 @@
+//! UNION, INTERSECT, EXCEPT and the UNION of WITH RECURSIVE.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::tree::Expr;
+
+use super::{
+    goal::Demand,
+    plan_block,
+    push_down::{below_assignments, passes_conditions},
+    stream::{Stream, common_prefix},
+};
+use crate::{
+    cost,
+    expression::Assignments,
+    logical::{Block, SetOperation, SetOperator},
+    plan::{Append, Branch, Estimate, Node, NodeKind, RecursiveUnion, SetOp, SortKey},
+    state::PlannerState,
+};
+
+/// The expected rounds of a recursive query, as in PostgreSQL.
+const RECURSION_ROUNDS: f64 = 10.0;
+
+/// Plans the rows of an operation that meet `conditions`.
+pub(super) fn plan_set(
+    state: &mut PlannerState,
+    set: &SetOperation,
+    conditions: Vec<Expr>,
+    demand: &Demand,
+) -> SqlResult<Stream> {
+    let (below, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|condition| {
+        passes_conditions(set) && input_condition(state, set, &set.inputs[0], condition).is_some()
+    });
+    let appends = set.kind == SetOperator::Union && set.all;
+    let demand = if appends { demand.below_filter(state, &above) } else { Demand::default() };
+    let mut inputs = Vec::new();
+    for input in &set.inputs {
+        let conditions = below.iter().filter_map(|condition| input_condition(state, set, input, condition)).collect();
+        let demand = Demand { order: input_order(set, input, &demand.order), ..demand };
+        inputs.push((plan_block(state, input, conditions, &demand)?, demand.order));
+    }
+    // Merging pays where it spares a sort of some input.
+    let is_sorted = |(input, order): &(Stream, Vec<SortKey>)| common_prefix(&input.order, order) > 0;
+    let is_encodable = demand.order.iter().all(|key| key.order.is_encodable());
+    let merges =
+        is_encodable && if demand.can_hash { inputs.iter().all(is_sorted) } else { inputs.iter().any(is_sorted) };
+    let branches = inputs.into_iter().zip(&set.inputs).map(|((input, order), block)| Branch {
+        node: if merges { input.sort(&order, demand.rows).node } else { input.node },
+        columns: block.output.clone(),
+    });
+    let branches = branches.collect();
+    let stream = match set.kind {
+        SetOperator::Union if set.all => append(set, branches, if merges { demand.order } else { Vec::new() }),
+        SetOperator::Union => append(set, branches, Vec::new()).distinct(state, &set.keys),
+        _ => Stream::unordered(binary(set, branches)?),
+    };
+    Ok(stream.filter(state, above))
+}
+
+fn input_condition(state: &PlannerState, set: &SetOperation, input: &Block, condition: &Expr) -> Option<Expr> {
+    let columns = set.columns.iter().zip(&input.output);
+    let renaming: Assignments = columns.map(|(column, source)| (*column, state.column_expr(*source))).collect();
+    below_assignments(state, &renaming, condition.clone())
+}
+
+fn input_order(set: &SetOperation, input: &Block, order: &[SortKey]) -> Vec<SortKey> {
+    let renamed = |key: &SortKey| {
+        let at = set.columns.iter().position(|column| *column == key.column)?;
+        Some(SortKey { column: input.output[at], ..key.clone() })
+    };
+    order.iter().map_while(renamed).collect()
+}
+
+fn append(set: &SetOperation, branches: Vec<Branch>, order: Vec<SortKey>) -> Stream {
+    let sum = |part: fn(Estimate) -> f64| branches.iter().map(|branch| part(branch.node.estimate)).sum::<f64>();
+    let first = branches[0].node.estimate;
+    let startup = if order.is_empty() { first.startup } else { sum(|input| input.startup) };
+    let inputs =
+        Estimate { rows: sum(|input| input.rows), width: first.width, startup, total: sum(|input| input.total) };
+    let append = Append { branches, columns: set.columns.clone(), merge_keys: order.clone(), pruning: None };
+    Stream { node: Node::new(NodeKind::Append(append), cost::per_row(inputs, cost::OPERATOR, inputs.rows)), order }
+}
+
+fn binary(set: &SetOperation, branches: Vec<Branch>) -> SqlResult<Node> {
+    let [left, right]: [Branch; 2] =
+        branches.try_into().map_err(|_| SqlError::internal("a set operation needs two inputs"))?;
+    let (first, second) = (left.node.estimate, right.node.estimate);
+    let both = |rounds: f64| Estimate {
+        rows: first.rows + rounds * second.rows,
+        total: first.total + rounds * second.total,
+        ..first
+    };
+    if let SetOperator::Recursive(work_table) = set.kind {
+        let (columns, distinct) = (set.columns.clone(), (!set.all).then(|| set.keys.clone()));
+        let union = RecursiveUnion { work_table, initial: left, recursive: right, columns, distinct };
+        return Ok(Node::new(NodeKind::RecursiveUnion(union), both(RECURSION_ROUNDS)));
+    }
+    let intersects = set.kind == SetOperator::Intersect;
+    let estimate =
+        cost::blocking(both(1.0), cost::HASH_BUILD, if intersects { first.rows.min(second.rows) } else { first.rows });
+    Ok(Node::new(
+        NodeKind::SetOp(SetOp {
+            intersects,
+            all: set.all,
+            left,
+            right,
+            columns: set.columns.clone(),
+            keys: set.keys.clone(),
+        }),
+        estimate,
+    ))
+}

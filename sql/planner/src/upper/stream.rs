@@ -1,0 +1,92 @@
+//! A plan with the known order of its rows, and the steps that need nothing else.
+
+use pg::tree::Expr;
+
+use super::goal::bound_rows;
+use crate::{
+    cost,
+    logical::LimitClause,
+    plan::{Distinct, Filter, Limit, Node, NodeKind, Scalar, Sort, SortKey},
+    state::PlannerState,
+};
+
+pub(super) struct Stream {
+    pub node: Node,
+    /// May name a register that a later step computes from the same rows.
+    pub order: Vec<SortKey>,
+}
+
+/// How many of the first keys two orders share.
+pub(super) fn common_prefix(first: &[SortKey], second: &[SortKey]) -> usize {
+    first.iter().zip(second).take_while(|(first, second)| first == second).count()
+}
+
+/// The expected number of different keys among so many rows.
+pub(super) fn group_count<'k>(state: &PlannerState, keys: impl IntoIterator<Item = &'k SortKey>, rows: f64) -> f64 {
+    let keys: Vec<Expr> = keys.into_iter().map(|key| state.column_expr(key.column)).collect();
+    if keys.is_empty() { 1.0 } else { state.estimator.groups(&keys, rows) }
+}
+
+/// Microseconds to compute all expressions for one row.
+pub(super) fn row_cost<'e>(state: &PlannerState, exprs: impl IntoIterator<Item = &'e Expr>) -> f64 {
+    exprs.into_iter().map(|expr| state.estimator.cost(expr)).sum()
+}
+
+impl Stream {
+    pub fn unordered(node: Node) -> Self {
+        Stream { node, order: Vec::new() }
+    }
+
+    /// Rows with equal keys are adjacent.
+    pub fn is_grouped_by(&self, keys: &[SortKey]) -> bool {
+        let length = self.order.iter().take_while(|known| keys.contains(known)).count();
+        keys.iter().all(|key| self.order[..length].contains(key))
+    }
+
+    pub fn filter(self, state: &PlannerState, conditions: Vec<Expr>) -> Self {
+        if conditions.is_empty() {
+            return self;
+        }
+        let rows = (self.node.estimate.rows * state.estimator.selectivity(&conditions)).max(1.0);
+        let estimate = cost::per_row(self.node.estimate, row_cost(state, &conditions), rows);
+        let conditions = conditions.into_iter().map(Scalar::new).collect();
+        let filter = Filter { input: self.node, conditions, is_one_time: false };
+        Stream { node: Node::new(NodeKind::Filter(filter), estimate), order: self.order }
+    }
+
+    /// `top`: only so many of the sorted rows are read.
+    pub fn sort(self, keys: &[SortKey], top: Option<f64>) -> Self {
+        let presorted = common_prefix(&self.order, keys);
+        let estimate = match presorted {
+            _ if presorted == keys.len() => return self,
+            0 => cost::sort(self.node.estimate, top),
+            _ => cost::incremental_sort(self.node.estimate),
+        };
+        let sort = Sort { input: self.node, keys: keys.to_vec(), presorted };
+        Stream { node: Node::new(NodeKind::Sort(sort), estimate), order: keys.to_vec() }
+    }
+
+    pub fn distinct(self, state: &PlannerState, keys: &[SortKey]) -> Self {
+        let (is_sorted, input) = (self.is_grouped_by(keys), self.node.estimate);
+        let per_row = keys.len() as f64 * cost::OPERATOR + if is_sorted { 0.0 } else { cost::HASH_BUILD };
+        let estimate = cost::per_row(input, per_row, group_count(state, keys, input.rows));
+        let node =
+            Node::new(NodeKind::Distinct(Distinct { input: self.node, keys: keys.to_vec(), is_sorted }), estimate);
+        Stream { node, order: if is_sorted { self.order } else { Vec::new() } }
+    }
+
+    /// `sort` is the ORDER BY that decides ties.
+    pub fn limit(self, clause: &LimitClause, sort: &[SortKey]) -> Self {
+        let scalar = |bound: &Option<Expr>| bound.clone().map(Scalar::new);
+        let is_zero = |offset: &Scalar| offset.expr().as_const().is_some_and(|rows| rows.as_i64() == Some(0));
+        let (offset, count) = (scalar(&clause.offset).filter(|offset| !is_zero(offset)), scalar(&clause.count));
+        if offset.is_none() && count.is_none() {
+            return self;
+        }
+        let estimate =
+            cost::limit(self.node.estimate, bound_rows(&clause.offset).unwrap_or(0.0), bound_rows(&clause.count));
+        let ties = if clause.with_ties { sort.to_vec() } else { Vec::new() };
+        let node = Node::new(NodeKind::Limit(Limit { input: self.node, offset, count, ties }), estimate);
+        Stream { node, order: self.order }
+    }
+}

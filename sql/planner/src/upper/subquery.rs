@@ -1,0 +1,43 @@
+//! The subqueries of FROM that were not pulled up, as join planning asks for them.
+
+use std::rc::Rc;
+
+use catalog::error::{SqlError, SqlResult};
+use pg::{eval::as_column, tree::Expr};
+
+use super::{goal::Demand, plan_block, set_operation::plan_set, stream::common_prefix};
+use crate::{
+    access::{Goal, Path},
+    expression::Columns,
+    join::JoinHost,
+    logical::{Derived, DerivedPath},
+    plan::SortKey,
+    state::PlannerState,
+};
+
+impl JoinHost for PlannerState<'_> {
+    fn plan_subquery(&mut self, id: usize, conditions: Vec<Expr>, _: &Columns, goal: &Goal) -> SqlResult<Path> {
+        let is_same =
+            |known: &Goal| (&known.order, known.can_hash, known.rows) == (&goal.order, goal.can_hash, goal.rows);
+        let mut known = self.derived_paths.iter().filter(|known| known.id == id);
+        if let Some(known) = known.find(|known| known.conditions == conditions && is_same(&known.goal)) {
+            return Ok(known.path.clone());
+        }
+        let derived = Rc::clone(&self.derived[id]);
+        let keys = goal.order.iter().map_while(|(expr, order)| {
+            let column = as_column(expr).filter(|column| derived.columns().contains(column))?;
+            Some(SortKey { column, order: order.clone() })
+        });
+        let order: Vec<SortKey> = keys.collect();
+        let rows = goal.rows.filter(|_| !order.is_empty() || goal.order.is_empty());
+        let demand = Demand { order, can_hash: goal.can_hash, rows };
+        let stream = match &*derived {
+            Derived::Block(block) => plan_block(self, block, conditions.clone(), &demand)?,
+            Derived::Set(set) => plan_set(self, set, conditions.clone(), &demand)?,
+            _ => return Err(SqlError::internal("a subquery is planned before it is simplified")),
+        };
+        let path = Path { presorted: common_prefix(&stream.order, &demand.order), node: stream.node };
+        self.derived_paths.push(DerivedPath { id, conditions, goal: goal.clone(), path: path.clone() });
+        Ok(path)
+    }
+}

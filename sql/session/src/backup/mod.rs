@@ -1,0 +1,182 @@
+//! The cluster's side of backup and restore. The command line moves the files (`server::backup`).
+//!
+//! ```text
+//!   backup    begin: hold, timestamp, catalog, ranges ─► export of each range, run by run ─► release
+//!   restore   begin: the cluster must be new, DDL is closed ─► load of each run ─► finish: the catalog in one transaction
+//! ```
+//!
+//! Every step may be repeated, on any node. Rows are invisible until their catalog is there, so a restore is atomic.
+//!
+//! Two things could take rows away from under a backup. Garbage collection is held back by a snapshot that each node keeps open.
+//! The deletion of dropped tables waits for a replicated [`hold`].
+
+mod restore;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use catalog::{CatalogSnapshot, descriptor::TEMPORARY, error::SqlResult, garbage, store};
+use kv::{Rows, Run, ScanOptions, Txn};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
+};
+
+use crate::{backup_hold as hold, gateway::Gateway, thread::yield_now};
+
+/// A run ends with the row that brings it to so many bytes.
+const RUN_BYTES: usize = 16 << 20;
+/// Bytes of a page. Sessions on the same thread wait while a page is read.
+const PAGE_BYTES: u64 = 256 << 10;
+
+/// What a backup consists of.
+#[derive(Debug)]
+pub struct Contents {
+    /// Names the backup's hold.
+    pub hold: u64,
+    /// The snapshot.
+    pub ts: Timestamp,
+    /// Above all row ids and namespace ids in the snapshot.
+    pub next_id: u64,
+    /// The system tables, and the names of the public KV service's namespaces.
+    pub catalog: Run,
+    /// All other keys, in key order.
+    pub ranges: Vec<KeyRange>,
+}
+
+/// The keys of users' tables, and those of the namespaces.
+fn data_ranges() -> [KeyRange; 2] {
+    [
+        KeyRange::new(table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE), keyspace_range(SQL_KEYSPACE).end),
+        KeyRange::new(keyspace_range(NAMESPACES_KEYSPACE).end, Bytes::new()),
+    ]
+}
+
+fn catalog_ranges() -> impl Iterator<Item = KeyRange> {
+    store::BACKED_UP
+        .into_iter()
+        .map(|table| table_range(SQL_KEYSPACE, table))
+        .chain([keyspace_range(NAMESPACES_KEYSPACE)])
+}
+
+async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
+    let mut rows = Vec::new();
+    for range in catalog_ranges() {
+        let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            rows.extend(page.rows);
+        }
+    }
+    Ok(rows)
+}
+
+/// The catalog's keys of temporary objects, and the ranges of their rows.
+fn temporary(all: &CatalogSnapshot) -> (BTreeSet<Bytes>, Vec<KeyRange>) {
+    let (mut keys, mut ranges) = (BTreeSet::new(), Vec::new());
+    for database in all.databases() {
+        let own = all.of_database(database.id);
+        for table in
+            own.tables().filter(|table| table.schema.starts_with(TEMPORARY)).filter_map(|table| all.by_id(table.id))
+        {
+            keys.insert(store::id_key(store::DESCRIPTORS, table.id));
+            ranges.push(store::rows_of(table.storage_id));
+        }
+        let sequences = own.sequences().filter(|sequence| sequence.schema.starts_with(TEMPORARY));
+        keys.extend(sequences.map(|sequence| store::id_key(store::SEQUENCES, sequence.id)));
+        let objects = own.objects().filter(|object| object.schema.starts_with(TEMPORARY));
+        keys.extend(objects.map(|object| store::id_key(store::OBJECTS, object.id)));
+    }
+    (keys, ranges)
+}
+
+/// What `holes` leave of `range`. The holes lie inside of the range and may overlap.
+fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
+    holes.sort_by(|a, b| a.start.cmp(&b.start));
+    let (mut left, mut start) = (Vec::new(), range.start);
+    for hole in holes {
+        left.push(KeyRange::new(start.clone(), hole.start));
+        start = start.max(hole.end);
+    }
+    left.push(KeyRange::new(start, range.end));
+    left.retain(|range| !range.is_empty());
+    left
+}
+
+impl Gateway {
+    /// Takes a hold and a snapshot. Temporary objects and garbage are left out. 55000 during a restore.
+    pub async fn begin_backup(&self) -> SqlResult<Contents> {
+        let hold = hold::take(self.client()).await?;
+        let txn = self.client().begin().await?;
+        self.pin(txn.start_ts());
+        store::next_id(&txn).await?;
+        let catalog = store::load(&txn).await?;
+        let (left_out, mut holes) = temporary(&catalog);
+        let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
+        holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
+        let mut rows = Rows::default();
+        catalog_rows(&txn)
+            .await?
+            .iter()
+            .filter(|(key, _)| !left_out.contains(key))
+            .for_each(|(key, value)| rows.push(key, value));
+        let [tables, namespaces] = data_ranges();
+        let ranges = [without(tables, holes), vec![namespaces]].concat();
+        Ok(Contents {
+            hold,
+            ts: txn.start_ts(),
+            next_id: self.config().pd.alloc_ids(1).await?,
+            catalog: rows.sort()?,
+            ranges,
+        })
+    }
+
+    /// Keeps the backup's snapshot readable for another `hold::TERM`. 55000 when the hold has lapsed.
+    pub async fn renew_backup(&self, hold: u64, ts: Timestamp) -> SqlResult<()> {
+        hold::renew(self.client(), hold).await?;
+        self.pin(ts);
+        Ok(())
+    }
+
+    /// Releases the hold.
+    pub async fn end_backup(&self, hold: u64) -> SqlResult<()> {
+        hold::release(self.client(), hold).await
+    }
+
+    /// Holds garbage collection back for one term.
+    fn pin(&self, ts: Timestamp) {
+        let (snapshot, term) = (self.client().begin_at(ts), self.config().clock.sleep(hold::TERM));
+        self.config().spawn.spawn(Box::pin(async move {
+            term.await;
+            drop(snapshot);
+        }));
+    }
+
+    /// The first run of `range` at `ts`, and the key at which the next run starts. Equal rows give equal runs. 72000 for a snapshot that is gone.
+    pub async fn export(&self, ts: Timestamp, range: KeyRange) -> SqlResult<(Run, Option<Bytes>)> {
+        let txn = self.client().begin_at(ts);
+        let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+        let mut rows = Rows::default();
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                if rows.bytes() >= RUN_BYTES {
+                    return Ok((rows.sort()?, Some(key)));
+                }
+                rows.push(&key, &value);
+            }
+            yield_now().await;
+        }
+        Ok((rows.sort()?, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holes_may_nest_and_touch() {
+        let holes =
+            vec![KeyRange::new("m", "p"), KeyRange::new("a", "c"), KeyRange::new("n", "o"), KeyRange::new("p", "q")];
+        assert_eq!(without(KeyRange::new("a", "z"), holes), [KeyRange::new("c", "m"), KeyRange::new("q", "z")]);
+    }
+}

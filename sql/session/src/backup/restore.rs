@@ -1,0 +1,130 @@
+//! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
+//!
+//! Two counters of the catalog say how far a restore is. `RESTORED` names the backup by its timestamp.
+//! `NEXT_ID` has the value `RESTORING` until the catalog is written, and no object can be made in that time.
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    role::LAST_SYSTEM_OID,
+    store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
+};
+use kv::{CommitOptions, Floor, Run, Txn};
+use proto::{
+    Timestamp,
+    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
+};
+
+use super::{catalog_ranges, catalog_rows, data_ranges};
+use crate::gateway::{Gateway, split};
+
+/// Ids that PD gives in one request at most.
+const IDS_AT_ONCE: u64 = 1 << 20;
+
+#[derive(PartialEq)]
+enum Stage {
+    NotBegun,
+    Loading,
+    Finished,
+}
+
+fn refused(message: &str) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn misplaced() -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, "a file of the backup has keys that do not belong into it")
+}
+
+async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
+    match counter(txn, RESTORED).await? {
+        None => Ok(Stage::NotBegun),
+        Some(other) if other != backup.0 => {
+            Err(refused(&format!("the cluster has received another backup, {other}: restore into a new cluster")))
+        }
+        Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(Stage::Loading),
+        Some(_) => Ok(Stage::Finished),
+    }
+}
+
+/// The cluster has never had a table, another object, a role or a namespace. So no node has cached or written anything under an id.
+async fn is_new(txn: &Txn) -> SqlResult<bool> {
+    let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
+    Ok(store::next_id(txn).await? == FIRST_USER_TABLE
+        && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
+        && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
+}
+
+impl Gateway {
+    /// Begins or continues the restore of a backup. False: that restore has finished before. 55000 for a cluster that is not new.
+    pub async fn begin_restore(&self, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
+        let txn = self.client().begin().await?;
+        match stage(&txn, backup).await? {
+            Stage::Finished => return self.publish(store::version(&txn).await?.into()).await.map(|()| false),
+            Stage::Loading => {}
+            Stage::NotBegun if !is_new(&txn).await? => {
+                return Err(refused(
+                    "the cluster has or had tables, roles or other objects: restore into a new cluster",
+                ));
+            }
+            Stage::NotBegun => {
+                set_counter(&txn, RESTORED, backup.0)?;
+                set_counter(&txn, NEXT_ID, RESTORING)?;
+                store::commit(&txn).await?;
+                tracing::info!(backup = backup.0, "a restore begins");
+            }
+        }
+        let mut count = 1;
+        while count > 0 {
+            let reached = self.config().pd.alloc_ids(count as u32).await? + count;
+            count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
+        }
+        Ok(true)
+    }
+
+    /// Splits regions at `borders`, so that the rows of a restore arrive in regions of the usual size.
+    pub async fn split_for_restore(&self, borders: Vec<Bytes>) -> SqlResult<()> {
+        split::split_at(self.config().clone(), borders).await
+    }
+
+    /// Loads one run of rows. 55000 outside of that backup's restore.
+    pub async fn restore_run(&self, backup: Timestamp, run: Run) -> SqlResult<()> {
+        let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
+        if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
+            return Err(misplaced());
+        }
+        // The stage is read at the load's own timestamp. So even a late load lies below all that clients write after the restore.
+        let txn = self.client().begin().await?;
+        if stage(&txn, backup).await? != Stage::Loading {
+            return Err(refused("no restore of this backup is under way"));
+        }
+        Ok(self.client().load(txn.start_ts(), run, false).await?)
+    }
+
+    /// Replaces the catalog, roles and login rules included, and publishes it.
+    pub async fn finish_restore(&self, backup: Timestamp, catalog: &Run) -> SqlResult<()> {
+        let txn = self.client().begin().await?;
+        let mut version = store::version(&txn).await?;
+        match stage(&txn, backup).await? {
+            Stage::NotBegun => return Err(refused("no restore of this backup is under way")),
+            Stage::Finished => return self.publish(version.into()).await,
+            Stage::Loading => {}
+        }
+        catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
+        let ranges = Vec::from_iter(catalog_ranges());
+        for (key, value) in catalog.rows() {
+            if !ranges.iter().any(|range| range.contains(key)) {
+                return Err(misplaced());
+            }
+            txn.put(key.to_vec(), value.to_vec())?;
+            txn.make_room().await?;
+        }
+        // A catalog that this build cannot read must not be committed.
+        version = version.max(store::load(&txn).await?.version) + 1;
+        set_counter(&txn, CATALOG_VERSION, version)?;
+        set_counter(&txn, RESTORED, backup.0)?;
+        txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
+        self.publish(version.into()).await?;
+        self.upgrade_definitions().await
+    }
+}

@@ -1,0 +1,68 @@
+//! Holds: while a backup runs, the rows of dropped tables and indexes stay.
+//!
+//! ```text
+//!   system table 14     id u64 BE → the timestamp of the last renewal, u64 BE
+//! ```
+//!
+//! A hold ends only with the deletion of its record, which conflicts with a renewal. So a renewal proves that no rows were deleted since the hold was taken.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store::{BACKUP_HOLDS, commit, number},
+};
+use kv::{Client, ScanOptions};
+use proto::{
+    Timestamp,
+    keyspace::{SQL_KEYSPACE, index_prefix, index_range},
+};
+
+/// A hold that is not renewed for so long may be removed. Several fail-overs fit in.
+pub const TERM: Duration = Duration::from_secs(120);
+
+fn key(id: u64) -> Bytes {
+    [&index_prefix(SQL_KEYSPACE, BACKUP_HOLDS, 0)[..], &id.to_be_bytes()].concat().into()
+}
+
+pub(crate) async fn take(client: &Client) -> SqlResult<u64> {
+    let txn = client.begin().await?;
+    let id = txn.start_ts().0;
+    txn.put(key(id), id.to_be_bytes().to_vec())?;
+    commit(&txn).await?;
+    Ok(id)
+}
+
+pub(crate) async fn renew(client: &Client, id: u64) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    if txn.get(&key(id)).await?.is_none() {
+        let message = "the backup was interrupted for too long, and its snapshot is gone";
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    txn.put(key(id), txn.start_ts().0.to_be_bytes().to_vec())?;
+    Ok(commit(&txn).await.map(drop)?)
+}
+
+pub(crate) async fn release(client: &Client, id: u64) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    txn.delete(key(id))?;
+    Ok(commit(&txn).await.map(drop)?)
+}
+
+/// Whether a backup holds garbage back. Removes the holds that have lapsed.
+pub(crate) async fn any(client: &Client) -> SqlResult<bool> {
+    let txn = client.begin().await?;
+    let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, BACKUP_HOLDS, 0), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            let renewed = Timestamp(u64::from_be_bytes(number(&value, "a backup's hold")?));
+            if Duration::from_millis(txn.start_ts().physical_ms().saturating_sub(renewed.physical_ms())) < TERM {
+                return Ok(true);
+            }
+            txn.delete(key)?;
+        }
+    }
+    commit(&txn).await?;
+    Ok(false)
+}

@@ -1,0 +1,169 @@
+//! Cancelling a running statement from another task.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use kv::{Clock, Instant};
+use table::memory::{self, Account};
+use tokio::sync::Notify;
+
+use crate::thread;
+
+/// Cancels a session's running statement. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct CancelToken(Arc<Shared>);
+
+/// What ends a statement before it is done: a cancel, statement_timeout, and the memory limit.
+#[derive(Clone)]
+pub(crate) struct Guard {
+    pub(crate) cancel: CancelToken,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// `None`: it has all the time it wants.
+    pub(crate) deadline: Option<Instant>,
+}
+
+impl Guard {
+    /// Runs `work` until it ends; when it is dropped before, 57014, 57P01 or 53200.
+    pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+    where
+        F: Future<Output = SqlResult<T>>,
+    {
+        let Guard { cancel, clock, deadline } = self.clone();
+        async move {
+            let timeout = async {
+                match deadline {
+                    Some(deadline) => clock.sleep(deadline.since(clock.now())).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let mut work = pin!(work);
+            let work = std::future::poll_fn(|context| {
+                cancel.check()?;
+                cancel.memory().check(0)?;
+                let before = memory::thread_bytes();
+                let polled = work.as_mut().poll(context);
+                cancel.memory().add(memory::thread_bytes() - before);
+                polled
+            });
+            tokio::select! {
+                biased;
+                // Work that is ready at once registers no waker.
+                done = work => done,
+                error = cancel.cancelled() => Err(error),
+                () = timeout => Err(timed_out()),
+            }
+        }
+    }
+
+    /// Blocks the session's thread until a future has ended, or fails as [`Guard::run`] does.
+    pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
+        let mut work = pin!(work);
+        // Most reads of a local leader are ready at once, and need no timer.
+        let mut interrupted = pin!(async { self.run(std::future::pending()).await });
+        thread::block_on(std::future::poll_fn(|context| {
+            self.cancel.check()?;
+            match work.as_mut().poll(context) {
+                Poll::Ready(output) => Poll::Ready(Ok(output)),
+                Poll::Pending => interrupted.as_mut().poll(context),
+            }
+        }))?
+    }
+
+    /// Fails as [`Guard::run`] does, for code on the session's thread that is about to allocate `more` bytes.
+    /// Lets other sessions compute first, if many do.
+    pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
+        self.cancel.check()?;
+        if thread::is_abandoned() {
+            return Err(SqlError::terminated());
+        }
+        if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
+            return Err(timed_out());
+        }
+        if thread::is_slice_over(&*self.clock) && thread::is_dedicated() {
+            self.block_on(thread::next_slice(&*self.clock))?;
+        }
+        self.cancel.memory().check_thread(more)
+    }
+}
+
+fn timed_out() -> SqlError {
+    SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout")
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    requested: AtomicBool,
+    terminated: OnceLock<SqlError>,
+    closing: AtomicBool,
+    wake: Notify,
+    memory: Account,
+}
+
+impl CancelToken {
+    /// The growth of the session's transaction.
+    pub(crate) fn memory(&self) -> &Account {
+        &self.0.memory
+    }
+    /// Asks the running statement to end with 57014. Without one it does nothing.
+    pub fn cancel(&self) {
+        self.0.requested.store(true, Ordering::Release);
+        self.0.wake.notify_waiters();
+    }
+    /// Asks the session to end with this error, its running statement first.
+    pub(crate) fn terminate(&self, why: SqlError) {
+        // The first reason stays.
+        let _ = self.0.terminated.set(why);
+        self.cancel();
+    }
+    /// A new statement starts: an earlier request does not concern it.
+    pub(crate) fn reset(&self) {
+        self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
+    }
+    /// The session is closing. No request, earlier or later, interrupts its cleanup.
+    pub(crate) fn begin_closing(&self) {
+        self.0.closing.store(true, Ordering::Release);
+    }
+    fn is_requested(&self) -> bool {
+        self.0.requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
+    }
+    /// 57014 or 57P01 when a cancel was requested.
+    pub(crate) fn check(&self) -> SqlResult<()> {
+        if self.is_requested() { Err(self.error()) } else { Ok(()) }
+    }
+    /// The error with which the session has to end, if there is one.
+    pub fn check_terminated(&self) -> SqlResult<()> {
+        self.0.terminated.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Completes with the error when a cancel is requested.
+    pub(crate) async fn cancelled(&self) -> SqlError {
+        self.wait_for(|| self.is_requested()).await;
+        self.error()
+    }
+    /// Completes with the error when the session has to end.
+    pub async fn terminated(&self) -> SqlError {
+        self.wait_for(|| self.0.terminated.get().is_some()).await;
+        self.error()
+    }
+    fn error(&self) -> SqlError {
+        self.0.terminated.get().cloned().unwrap_or_else(SqlError::canceled)
+    }
+    async fn wait_for(&self, happened: impl Fn() -> bool) {
+        loop {
+            let mut wake = pin!(self.0.wake.notified());
+            // Registered before the look, so that a request in between is not missed.
+            wake.as_mut().enable();
+            if happened() {
+                return;
+            }
+            wake.await;
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! Chunks to rows of a table. PURE.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
+};
+
+use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
+use crate::{
+    scalar::default,
+    scalar::{Env, Scalar, Typed, assignment},
+    statement::{
+        CopyStatement,
+        copy::{Header, Kind, Layout},
+    },
+};
+use table::write::Target;
+
+/// Most characters of a line or value that an error shows, as in PostgreSQL.
+const SHOWN: usize = 100;
+
+/// What COPY FROM STDIN reads: chunks in, rows out.
+///
+/// ```text
+///   feed(chunk), next_row() until None, feed(chunk) …, finish(), next_row() until None
+/// ```
+#[derive(Debug)]
+pub struct Input {
+    table: Table,
+    settings: FormatSettings,
+    layout: Layout,
+    /// The columns that are copied.
+    columns: Vec<Copied>,
+    /// What rows are without them: defaults, and NULL where a value goes.
+    template: Vec<Datum>,
+    /// Defaults that differ from row to row, with their columns; and when the transaction began.
+    computed: (Vec<(usize, Scalar)>, i64),
+    /// Columns that a sequence fills, each with what it makes of a row that holds the sequence's value.
+    drawn: Vec<(usize, Scalar)>,
+    /// Whole rows are checked against it as they are read, so that an error names its line.
+    target: Option<Target>,
+    source: Source,
+    /// Number of the line or tuple read last, from 1.
+    line: u64,
+    /// The line read last; empty for a tuple.
+    text: Bytes,
+    /// The first line, while it has not come.
+    header: Header,
+    /// Of the row that is read: their room is used again.
+    fields: Vec<Option<Bytes>>,
+    /// What the names in columns of `regclass` and its kin mean.
+    pub names: Option<(Arc<pg::Names>, pg::Facts)>,
+}
+
+#[derive(Debug)]
+enum Source {
+    Lines(Lines),
+    Tuples(Tuples),
+}
+
+/// A column that is copied.
+#[derive(Clone, Copy, Debug)]
+struct Copied {
+    /// Its position in the table.
+    column: usize,
+    /// Where its value goes in a row.
+    at: usize,
+    column_type: ColumnType,
+    /// FORCE_NULL.
+    null: bool,
+    /// FORCE_NOT_NULL.
+    not_null: bool,
+}
+
+impl Input {
+    /// For the values of the columns that COPY names, in its order. 42703, 42701 and 42P10 for those columns.
+    pub fn of_values(table: &Table, copy: &CopyStatement, settings: &FormatSettings) -> SqlResult<Self> {
+        let (positions, layout) = (columns_of(table, &copy.what.columns)?, copy.layout.clone());
+        let names: Vec<&str> = positions.iter().map(|at| table.columns[*at].name.as_str()).collect();
+        let null = forced(&layout.force_null, (&names, Some(table)), "FORCE_NULL")?;
+        let not_null = forced(&layout.force_not_null, (&names, Some(table)), "FORCE_NOT_NULL")?;
+        let column = |(at, column): (usize, &usize)| {
+            let column_type = table.columns[*column].column_type;
+            Copied { column: *column, at, column_type, null: null[at], not_null: not_null[at] }
+        };
+        let source = match layout.kind {
+            Kind::Text => Source::Lines(Lines::default()),
+            Kind::Csv => Source::Lines(Lines::csv(layout.quote, layout.escape)),
+            Kind::Binary => Source::Tuples(Tuples::default()),
+        };
+        Ok(Input {
+            columns: positions.iter().enumerate().map(column).collect(),
+            template: vec![Datum::Null; positions.len()],
+            computed: (Vec::new(), 0),
+            drawn: Vec::new(),
+            target: None,
+            table: Table::clone(table),
+            settings: settings.clone(),
+            header: layout.header,
+            layout,
+            source,
+            line: 0,
+            text: Bytes::new(),
+            fields: Vec::new(),
+            names: None,
+        })
+    }
+
+    /// For whole rows of `target`, in the descriptor's column order. `now_us` is when the transaction began, for defaults. As
+    /// [`Input::of_values`], and what goes wrong in a default.
+    pub fn new(target: Target, copy: &CopyStatement, settings: &FormatSettings, now_us: i64) -> SqlResult<Self> {
+        let mut input = Self::of_values(&target.table, copy, settings)?;
+        input.columns.iter_mut().for_each(|column| column.at = column.column);
+        let env = Env { row: &[], params: &[], now_us, settings };
+        input.template = vec![Datum::Null; target.table.columns.len()];
+        input.computed.1 = now_us;
+        for (at, column) in target.table.columns.iter().enumerate() {
+            let is_copied = input.columns.iter().any(|copied| copied.column == at);
+            if column.hidden {
+                input.template[at] = Datum::Int8(0);
+            } else if column.sequence.is_some() && !is_copied {
+                let value = Typed { scalar: Scalar::Column(0), column_type: PgType::Int8.plain() };
+                let stored = assignment(value, column.column_type, &column.name)
+                    .map_err(|refusal| refusal.into_error("COPY with a sequence for a column of this type"))?;
+                input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
+                input.drawn.push((at, stored));
+            } else if !is_copied && let Some(default) = default::of(&target.table, at)? {
+                match default.is_volatile() {
+                    true => input.computed.0.push((at, default)),
+                    false => input.template[at] = default.eval(&env)?,
+                }
+            }
+        }
+        // Conditions have to wait for the values of sequences.
+        let has_conditions = !target.checks.is_empty() || target.table.family.partition.is_some();
+        input.target = (input.drawn.is_empty() || !has_conditions).then_some(target);
+        Ok(input)
+    }
+
+    /// How many columns a line has.
+    pub fn width(&self) -> usize {
+        self.columns.len()
+    }
+    /// It reads tuples.
+    pub fn is_binary(&self) -> bool {
+        self.layout.kind == Kind::Binary
+    }
+    /// Positions of the columns that a sequence fills: rows come with 0 there, and their writer puts the values in.
+    pub fn drawn(&self) -> &[(usize, Scalar)] {
+        &self.drawn
+    }
+    /// Stops checking rows as they are read. The writer checks each row in any case, and may name its line by [`Input::in_line`].
+    pub fn skip_checks(&mut self) {
+        self.target = None;
+    }
+    /// Adds a chunk. All rows of the one before must have been taken.
+    pub fn feed(&mut self, chunk: Bytes) {
+        match &mut self.source {
+            Source::Lines(lines) => lines.feed(chunk),
+            Source::Tuples(tuples) => tuples.feed(&chunk),
+        }
+    }
+    /// No chunk follows.
+    pub fn finish(&mut self) {
+        match &mut self.source {
+            Source::Lines(lines) => lines.finish(),
+            Source::Tuples(tuples) => tuples.finish(),
+        }
+    }
+
+    /// The next row; whole ones are checked. `None` when another chunk is needed, or all is over. A hidden row id is 0: the writer of
+    /// the row gives it one. 22P04 for what does not have the format or has too few or too many columns, 22021 for bytes that are not UTF-8, what
+    /// the types' input functions refuse, 23502 and 23514; each with its line in the error's place.
+    pub fn next_row(&mut self) -> SqlResult<Option<Vec<Datum>>> {
+        let mut fields = std::mem::take(&mut self.fields);
+        let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.row(&fields)).transpose());
+        fields.clear();
+        self.fields = fields;
+        row
+    }
+
+    /// `error` about the row taken last, with its line; for what happens to it after it was read.
+    pub fn placed(&self, error: SqlError) -> SqlError {
+        error.with_place(self.place())
+    }
+
+    fn place(&self) -> String {
+        format!("COPY {}, line {}", self.table.name, self.line)
+    }
+
+    /// The same with the line's text.
+    pub fn in_line(&self, error: SqlError) -> SqlError {
+        match self.source {
+            Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), shown(&self.text))),
+            Source::Tuples(_) => self.placed(error),
+        }
+    }
+
+    fn next_fields(&mut self, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
+        let width = self.columns.len();
+        loop {
+            let lines = match &mut self.source {
+                Source::Lines(lines) => lines,
+                Source::Tuples(tuples) => {
+                    let found = tuples.next_tuple(width, fields);
+                    self.line += u64::from(found != Ok(false));
+                    return found.map_err(|error| self.placed(error));
+                }
+            };
+            let (line, inner) = (lines.next_line(), lines.inner());
+            self.line += u64::from(line != Ok(None));
+            self.text = match line {
+                Ok(Some(line)) => line,
+                Ok(None) => return Ok(false),
+                Err(error) => return Err(self.placed(error)),
+            };
+            self.line += inner;
+            let header = std::mem::replace(&mut self.header, Header::No);
+            let most = if header == Header::Match { usize::MAX } else { width + 1 };
+            if header == Header::Yes {
+                continue;
+            }
+            fields::split(&self.text, &self.layout, most, fields).map_err(|error| self.in_line(error))?;
+            if header == Header::No {
+                return Ok(true);
+            }
+            self.check_header(fields).map_err(|error| self.in_line(error))?;
+            fields.clear();
+        }
+    }
+
+    fn check_header(&self, fields: &[Option<Bytes>]) -> SqlResult<()> {
+        if fields.len() != self.columns.len() {
+            let (count, width) = (fields.len(), self.columns.len());
+            return Err(bad_format(format!("wrong number of fields in header line: got {count}, expected {width}")));
+        }
+        for (at, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
+            let name = &self.table.columns[column.column].name;
+            let got = match field {
+                Some(field) if field == name => continue,
+                Some(field) => format!("\"{}\"", String::from_utf8_lossy(field)),
+                None => format!("null value (\"{}\")", self.layout.null),
+            };
+            let message =
+                format!("column name mismatch in header line field {}: got {got}, expected \"{name}\"", at + 1);
+            return Err(bad_format(message));
+        }
+        Ok(())
+    }
+
+    fn row(&self, fields: &[Option<Bytes>]) -> SqlResult<Vec<Datum>> {
+        let mut row = self.template.clone();
+        let env = Env { row: &[], params: &[], now_us: self.computed.1, settings: &self.settings };
+        for (at, default) in &self.computed.0 {
+            row[*at] = default.eval(&env)?;
+        }
+        if self.columns.is_empty() && self.text.is_empty() {
+            return Ok(row);
+        }
+        for (number, column) in self.columns.iter().enumerate() {
+            let Some(field) = fields.get(number) else {
+                let name = &self.table.columns[column.column].name;
+                return Err(self.in_line(bad_format(format!("missing data for column \"{name}\""))));
+            };
+            row[column.at] = match field {
+                None if column.not_null => self.datum(&Bytes::copy_from_slice(self.layout.null.as_bytes()), column)?,
+                Some(field) if column.null && field == &self.layout.null => self.null(column)?,
+                Some(field) => self.datum(field, column)?,
+                None => self.null(column)?,
+            };
+        }
+        if fields.len() > self.columns.len() {
+            return Err(self.in_line(bad_format("extra data after last expected column")));
+        }
+        if let Some(target) = &self.target {
+            target.check_row(&row, &self.settings).map_err(|error| self.in_line(error))?;
+        }
+        Ok(row)
+    }
+
+    /// NULL, unless the column's domain refuses it. A constraint that needs the session is left to the INSERT.
+    fn null(&self, column: &Copied) -> SqlResult<Datum> {
+        let oid = column.column_type.pg_type.oid();
+        let check =
+            || pg::io::check_domain(oid, &pg::Value::Null, &values::facts(&self.settings, self.settings.now_us)).err();
+        match pg::types::is_domain(oid).then(check).flatten().map(SqlError::from) {
+            Some(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => Err(error.with_place(format!(
+                "{}, column {}: null input",
+                self.place(),
+                self.table.columns[column.column].name
+            ))),
+            _ => Ok(Datum::Null),
+        }
+    }
+
+    fn datum(&self, field: &Bytes, column: &Copied) -> SqlResult<Datum> {
+        let name = &self.table.columns[column.column].name;
+        if self.layout.kind == Kind::Binary {
+            let read = binary::receive_in_session(field, column.column_type, &self.settings)
+                .and_then(|datum| column.column_type.fit(datum));
+            return read.map_err(|error| {
+                let error = match error.sqlstate {
+                    state @ SqlState::INVALID_BINARY_REPRESENTATION => {
+                        SqlError::new(state, "incorrect binary data format")
+                    }
+                    _ => error,
+                };
+                error.with_place(format!("{}, column {name}", self.place()))
+            });
+        }
+        let of = column.column_type;
+        let parsed = match self.names.as_ref().filter(|_| of.pg_type.is_named()) {
+            Some((names, facts)) => text::checked_text(field)
+                .and_then(|name| values::datum(names.input(of.pg_type.oid(), name.as_str(), facts)?, of)),
+            None => text::parse(field, of, &self.settings),
+        };
+        parsed.map_err(|error| {
+            // Bytes that are no text belong to no column yet.
+            if error.sqlstate == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
+                return self.placed(error);
+            }
+            error.with_place(format!("{}, column {name}: \"{}\"", self.place(), shown(field)))
+        })
+    }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    // Four bytes a character at most; what is cut off is not looked at.
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN * 4 + 4)]);
+    match text.char_indices().nth(SHOWN) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.into_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,572 @@
+//! One subcommand of ALTER TABLE on one table. [`super::alter_table`] orders the subcommands and passes them on to heirs.
+//!
+//! | change | rows |
+//! | --- | --- |
+//! | ADD COLUMN | stay as they are: what they lack is in the descriptor; a default that differs from row to row has them rewritten |
+//! | DROP COLUMN, SET and DROP DEFAULT, RENAME | stay |
+//! | SET NOT NULL | are looked through |
+//! | TYPE | stay where each value is kept in the same way, otherwise they are rewritten |
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
+    access::{Securable, roles},
+    annotation::Topic,
+    dependency,
+    descriptor::MAX_COLUMNS,
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, quoted},
+    protection::Protection,
+    store,
+    types::{ColumnType, PgType},
+};
+use pg::{
+    ObjectKind,
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
+};
+use table::codec::table::alone;
+use table::expression::{Check, Expression};
+
+use super::{
+    Pending, action, collation,
+    column::{self, Draws},
+    constraint::{self, DdlTransaction},
+    create_table, default,
+    drop::Request,
+    family::{self, Place},
+    foreign_key, hint, object, owner,
+    rewrite::{Rewrite, Source, rewrite},
+    type_name, validate,
+};
+use crate::gateway::Gateway;
+
+/// What a change may ask of its statement.
+pub struct Altering<'a> {
+    /// Where it runs.
+    pub gateway: &'a Arc<Gateway>,
+    /// Its transaction.
+    pub transaction: &'a DdlTransaction<'a>,
+    /// What the constants of partition bounds are read with.
+    pub facts: &'a pg::Facts,
+    /// ALTER TABLE ONLY.
+    pub only: bool,
+}
+
+impl Altering<'_> {
+    /// One change of a table, which all that is made of it follows; notices for the client.
+    pub async fn change(
+        &self,
+        pending: &mut Pending,
+        table: &Table,
+        operation: &AlterAction,
+    ) -> SqlResult<Vec<SqlError>> {
+        use AlterAction as A;
+        let (&Altering { gateway, transaction, facts, only }, catalog) = (self, Arc::clone(&pending.catalog));
+        let (place, mut notices) = (Place { gateway, transaction, facts }, Vec::new());
+        match operation {
+            A::DropColumn { .. } | A::DropConstraint { .. } => {
+                notices =
+                    Box::pin(super::drop::run(gateway, pending, dropped_by(table, operation)?, transaction)).await?
+            }
+            A::AddConstraint { constraint, not_valid } => {
+                constraint::add(gateway, pending, table, constraint, (*not_valid, transaction)).await?
+            }
+            A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, (name, transaction)).await?,
+            A::AlterConstraint(name, deferral) => action::set_deferral(pending, table, name, *deferral)?,
+            A::AddColumn { column, .. } => self.add_column(pending, table, column).await?,
+            A::AlterColumn(name, action) => notices.extend(self.alter_column(pending, table, name, action).await?),
+            A::RenameColumn { old, new } => rename_column(pending, table, old, new.clone())?,
+            A::RenameConstraint { old, new } => rename_constraint(pending, table, old, new.clone())?,
+            A::Rename(name) => rename_relation(pending, table, &table.name, name)?,
+            A::SetSchema(schema) => move_table(pending, table, schema)?,
+            A::RowSecurity(is_on) => {
+                pending.put(Arc::new(TableDescriptor { row_security: *is_on, ..foreign_key::next(table) }))
+            }
+            A::ForceRowSecurity(is_on) => force_row_security(pending, table, *is_on),
+            A::Owner(to) => {
+                notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
+            }
+            A::Attach(other, bound) => {
+                Box::pin(family::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
+            }
+            A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
+            A::Detach { partition, mode } => {
+                Box::pin(super::detach::run(place, pending, (table, catalog.relation(partition)?), *mode)).await?
+            }
+            A::Inherit(parent) => family::inherit(place, pending, table, catalog.relation(parent)?).await?,
+            A::NoInherit(parent) => family::disinherit(pending, table, catalog.relation(parent)?)?,
+            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
+            A::Hint(said) => {
+                let mut new = foreign_key::next(table);
+                hint::alter(&mut new, &table.name, said)?;
+                pending.put(Arc::new(new));
+            }
+        }
+        if matches!(
+            operation,
+            A::AddColumn { .. }
+                | A::AlterColumn(..)
+                | A::AddConstraint { .. }
+                | A::Rename(_)
+                | A::RenameColumn { .. }
+                | A::RenameConstraint { .. }
+        ) {
+            object::follow(pending, table)?;
+        }
+        Ok(notices)
+    }
+
+    /// Adds a column whose name is free. Its constraints are subcommands of their own.
+    async fn add_column(&self, pending: &mut Pending, table: &Table, definition: &ColumnDefinition) -> SqlResult<()> {
+        let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
+        if table.columns.len() >= MAX_COLUMNS {
+            let message = format!("tables can have at most {MAX_COLUMNS} columns");
+            return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        let mut new = foreign_key::next(table);
+        new.next_column_id += 1;
+        new.columns.push(column);
+        column::annotate(&mut new, table.columns.len(), definition)?;
+        self.fill_column(pending, table, new, draws).await
+    }
+
+    /// Puts a table with a new last column into `pending`: its rows get what the column's default says.
+    async fn fill_column(
+        &self,
+        pending: &mut Pending,
+        table: &Table,
+        mut new: TableDescriptor,
+        draws: Option<Draws>,
+    ) -> SqlResult<()> {
+        let at = new.columns.len() - 1;
+        if draws.is_none() {
+            default::bind(pending, &mut new, at)?;
+        }
+        if let Some(text) = new.columns[at].generated.clone() {
+            return self.fill_generated(pending, table, new, &text).await;
+        }
+        let source = match draws {
+            Some(draws) => {
+                let is_named = matches!(draws, Draws::Named(_));
+                let id = self.draw(pending, &mut new, at, draws).await?;
+                let sequence = pending.catalog.sequence(id).cloned();
+                if is_named && let Some(sequence) = &sequence {
+                    pending.catalog.check_sequence(sequence, catalog::access::SequenceUse::Next(&[]))?;
+                }
+                sequence.map(Source::Drawn)
+            }
+            None => None,
+        };
+        let source = match (source, new.columns[at].default.clone()) {
+            (Some(source), _) => Some(source),
+            // The domain's default and constraints apply to each row.
+            (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
+                let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
+                if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
+                    return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
+                }
+                let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
+                Some(Source::Computed(Arc::new(default)))
+            }
+            (None, None) => None,
+            (None, Some(text)) => {
+                let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
+                let default = Expression::default(&text, &new.columns[at], &callable)?;
+                if default.is_volatile() {
+                    Some(Source::Computed(Arc::new(default)))
+                } else {
+                    let value = default.eval(&[], &self.transaction.evaluator)?;
+                    if !value.is_null() {
+                        new.columns[at].missing = Some(alone(&new.columns[at], &value));
+                    }
+                    None
+                }
+            }
+        };
+        let Some(source) = source else {
+            if !new.columns[at].nullable && new.columns[at].missing.is_none() {
+                let reader = self.transaction.reader(self.gateway, &[table], "ADD COLUMN NOT NULL").await?;
+                validate::no_rows(&reader, &new, at).await?;
+            }
+            pending.put(Arc::new(new));
+            return Ok(());
+        };
+        let sources = (0..at).map(Source::Column).chain([source]).collect();
+        let what = "ADD COLUMN with a default that differs from row to row,";
+        let change = Rewrite { new, sources, checks: Vec::new(), what };
+        rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// The same for a last column that is computed from the others.
+    async fn fill_generated(
+        &self,
+        pending: &mut Pending,
+        table: &Table,
+        new: TableDescriptor,
+        text: &str,
+    ) -> SqlResult<()> {
+        let at = new.columns.len() - 1;
+        let computed = create_table::generation(text, &pending.catalog.saying(table, text), &new.columns[at])?;
+        let sources = (0..at).map(Source::Column).chain([Source::Computed(Arc::new(computed))]);
+        let (sources, what) = (sources.collect(), "ADD COLUMN of a generated column");
+        let change = Rewrite { new, sources, checks: Vec::new(), what };
+        rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// Has a column draw its default from a sequence, which is made if need be; its id.
+    async fn draw(
+        &self,
+        pending: &mut Pending,
+        table: &mut TableDescriptor,
+        at: usize,
+        draws: Draws,
+    ) -> SqlResult<u32> {
+        let sequence = match draws {
+            Draws::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
+            Draws::New(options) => {
+                let id = self.gateway.new_ids(1).await?;
+                let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
+                if table.columns[at].identity.is_none() {
+                    table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
+                }
+                pending.create_sequence(Arc::new(sequence));
+                id
+            }
+        };
+        table.columns[at].sequence = Some(sequence);
+        Ok(sequence)
+    }
+
+    async fn alter_column(
+        &self,
+        pending: &mut Pending,
+        table: &Table,
+        name: &str,
+        operation: &ColumnAction,
+    ) -> SqlResult<Option<SqlError>> {
+        let at = table.place_of(name)?;
+        let mut new = foreign_key::next(table);
+        let column = &mut new.columns[at];
+        let of_default = matches!(operation, ColumnAction::DropDefault | ColumnAction::SetDefault(_));
+        if of_default {
+            check_has_default(table, column)?;
+        }
+        match operation {
+            ColumnAction::SetNotNull if !column.nullable => return Ok(None),
+            ColumnAction::SetNotNull => {
+                let reader = self.transaction.reader(self.gateway, &[table], "SET NOT NULL").await?;
+                self.transaction.guard.run(validate::not_null(&reader, table, at)).await?;
+                column.nullable = false;
+            }
+            ColumnAction::DropNotNull => {
+                if table.primary_key.is_some() && table.key.contains(&at) {
+                    let message = format!("column \"{name}\" is in a primary key");
+                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
+                if column.identity.is_some() {
+                    return Err(is_identity(table, name));
+                }
+                column.nullable = true;
+            }
+            ColumnAction::DropDefault => {
+                (column.default, column.sequence) = (None, None);
+            }
+            ColumnAction::SetDefault(value) => {
+                if let Some(draws) = column::set_default(column, value) {
+                    self.draw(pending, &mut new, at, draws).await?;
+                }
+                default::bind(pending, &mut new, at)?;
+            }
+            ColumnAction::SetType { type_name, collation, using } => {
+                self.set_type(pending, table, at, (type_name, using.as_ref().map(|using| using.text.as_str()))).await?;
+                new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+                collation::set(&mut new, at, collation.as_ref())?;
+            }
+            ColumnAction::SetIdentity(options) => {
+                return action::set_identity(self.gateway, pending, (table, at), options).await.map(|()| None);
+            }
+            ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
+            ColumnAction::DropExpression { if_exists } => {
+                return action::drop_expression(pending, table, name, (*if_exists, self.only));
+            }
+            ColumnAction::AddIdentity(identity) => {
+                if column.nullable || column.identity.is_some() || column.default.is_some() {
+                    return Err(not_for_identity(table, column));
+                }
+                let draws = column::set_identity(column, identity)?;
+                self.draw(pending, &mut new, at, draws).await?;
+            }
+        }
+        pending.put(Arc::new(new));
+        Ok(None)
+    }
+
+    async fn set_type(
+        &self,
+        pending: &mut Pending,
+        table: &Table,
+        at: usize,
+        (data_type, using): (&TypeName, Option<&str>),
+    ) -> SqlResult<()> {
+        let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
+        column::storable(&table.columns[at].name, to)?;
+        check_unused(&pending.catalog, table, at)?;
+        if from == to && using.is_none() {
+            return Ok(());
+        }
+        let column = &table.columns[at];
+        if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
+            let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
+            super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
+        }
+        let mut new = foreign_key::next(table);
+        if from.pg_type != to.pg_type {
+            super::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
+        }
+        new.columns[at].column_type = to;
+        new.annotate(Topic::Storage, column.id, None);
+        let indexed = table.key.contains(&at)
+            || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
+        if indexed {
+            column::indexable(&new.columns[at])?;
+        }
+        super::expressions::follow_type(pending, &mut new, at)?;
+        let named = |text: &String| table.read_by(text).contains(&at);
+        let computed = table
+            .special_indexes
+            .iter()
+            .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate))
+            .any(named);
+        let compile_checks = |new: &TableDescriptor| {
+            new.checks.iter().try_for_each(|known| Expression::check(&known.expr, new).map(drop))
+        };
+        if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
+            compile_checks(&new)?;
+            pending.put(Arc::new(new));
+            return Ok(());
+        }
+        let text = using.map_or_else(|| quoted(&table.columns[at].name), ToString::to_string);
+        let text = pending.bind(table, new.columns[at].assignment(), &text)?;
+        let saying = pending.catalog.saying(table, &text);
+        let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
+            None if error.sqlstate == SqlState::DATATYPE_MISMATCH => cannot_cast("column", &table.columns[at], to),
+            _ => error,
+        })?;
+        if let Some(text) = &new.columns[at].default
+            && new.columns[at].sequence.is_none()
+        {
+            let compiled = crate::scalar::default::compile(text, &new.columns[at], &table.family.callable);
+            compiled.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
+        }
+        compile_checks(&new)?;
+        let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
+        sources[at] = Source::Computed(Arc::new(converted));
+        let checks = new
+            .checks
+            .iter()
+            .filter(|check| !check.not_valid && named(&check.expr))
+            .map(|check| Check::new(&new, check))
+            .collect();
+        let change = Rewrite { new, sources, checks, what: "ALTER COLUMN TYPE" };
+        rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+}
+
+/// What DROP COLUMN or DROP CONSTRAINT names; nothing for another subcommand. 42703, 42704.
+pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
+    let (found, if_exists, cascade) = match operation {
+        AlterAction::DropColumn { name, if_exists, cascade } => {
+            (table.place_of(name).map(|at| table.column_address(at)), if_exists, cascade)
+        }
+        AlterAction::DropConstraint { name, if_exists, cascade } => {
+            (table.constraint_address(name).ok_or_else(|| constraint::unknown(table, name)), if_exists, cascade)
+        }
+        _ => return Ok(Request::default()),
+    };
+    let mut request = Request { cascade: *cascade, ..Request::default() };
+    request.add(found.map(|address| vec![address]), *if_exists).map(|()| request)
+}
+
+/// 0A000 for another type of a column that a generated column or an object uses, as in PostgreSQL.
+fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
+    let column = &table.columns[at].name;
+    for row in dependency::on(catalog, table.column_address(at)) {
+        let depends = || format!("{} depends on column \"{column}\"", catalog.described(row.dependent));
+        let (by, detail) = match catalog.entity(row.dependent) {
+            Some(Entity::Default(_, other)) if other != at => {
+                let generated = &table.columns[other].name;
+                ("by a generated column", format!("Column \"{column}\" is used by generated column \"{generated}\"."))
+            }
+            Some(Entity::Policy(..)) => ("in a policy definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Trigger => ("in a trigger definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Function => {
+                ("by a function or procedure", depends())
+            }
+            Some(Entity::Object(_)) => ("by a view or rule", depends()),
+            _ => continue,
+        };
+        let message = format!("cannot alter type of a column used {by}");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail));
+    }
+    Ok(())
+}
+
+/// 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
+fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<()> {
+    let name = &column.name;
+    match (column.identity, &column.generated) {
+        (Some(_), _) => {
+            Err(is_identity(table, name).with_hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead."))
+        }
+        (_, Some(_)) => {
+            Err(SqlError::syntax(format!("column \"{name}\" of relation \"{}\" is a generated column", table.name)))
+        }
+        (None, None) => Ok(()),
+    }
+}
+
+fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
+    SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
+}
+
+/// 55000.
+fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
+    let (name, relation) = (&column.name, &table.name);
+    let message = match (column.identity.is_some(), column.default.is_some()) {
+        (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
+        (_, true) => format!("column \"{name}\" of relation \"{relation}\" already has a default value"),
+        _ => format!(
+            "column \"{name}\" of relation \"{relation}\" must be declared NOT NULL before identity can be added"
+        ),
+    };
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn cannot_cast(what: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
+    let name = to.pg_type.sql_name();
+    let message = format!("{what} \"{}\" cannot be cast automatically to type {name}", column.name);
+    let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
+    match what {
+        "column" => error.with_hint(format!("You might need to specify \"USING {}::{name}\".", quoted(&column.name))),
+        _ => error,
+    }
+}
+
+/// Rows that hold a value of one type hold it as one of the other, whatever it is.
+fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
+    let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
+    let width = |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|known| *known == pg_type);
+    match (width(from.pg_type), width(to.pg_type)) {
+        (Some(from), Some(to)) => return from <= to,
+        (None, None) => {}
+        _ => return false,
+    }
+    if is_text(from) && is_text(to) {
+        return to.max_characters().is_none_or(|most| from.max_characters().is_some_and(|now| now <= most));
+    }
+    match (from.precision_scale(), to.precision_scale()) {
+        (Some((now, scale)), Some((then, other))) => scale == other && now <= then,
+        (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == catalog::types::NO_TYPE_MOD,
+        _ => false,
+    }
+}
+
+/// Foreign keys on a table name its columns by their positions.
+pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
+    for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
+        let Some(table) = pending.catalog.by_id(*child) else { continue };
+        let mut new = foreign_key::next(table);
+        let keys = new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id);
+        for at in keys.flat_map(|key| &mut key.referenced) {
+            *at = kept.iter().position(|known| known == at).unwrap_or_default();
+        }
+        pending.put(Arc::new(new));
+    }
+}
+
+fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
+    let at = table.place_of(old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
+    if table.position(&name).is_some() {
+        let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    column::check_name(&name)?;
+    let mut new = foreign_key::next(table);
+    super::materialized::rename_column(pending, table, [old, &name]);
+    new.columns[at].name = name;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
+    if table.has_constraint(&name) {
+        let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+    }
+    let mut new = foreign_key::next(table);
+    let checks = new.checks.iter_mut().map(|check| &mut check.name);
+    let keys = new.foreign_keys.iter_mut().map(|key| &mut key.name);
+    let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);
+    let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|known| *known == old);
+    let found = found.ok_or_else(|| {
+        let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);
+        SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+    })?;
+    *found = name;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// RENAME TO of a table, or of one of its indexes.
+pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &str) -> SqlResult<()> {
+    if pending.catalog.has_relation(&table.schema, name) {
+        return Err(store::duplicate_relation(name));
+    }
+    let mut new = foreign_key::next(table);
+    let indexes = new
+        .indexes
+        .iter_mut()
+        .map(|index| &mut index.name)
+        .chain(new.special_indexes.iter_mut().map(|index| &mut index.name));
+    indexes
+        .chain(&mut new.primary_key)
+        .chain([&mut new.name])
+        .filter(|known| *known == old)
+        .for_each(|known| name.clone_into(known));
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// ALTER TABLE … SET SCHEMA: sequences of its columns go with the table. 3F000, 42P07.
+pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResult<()> {
+    let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
+    let schema = pending.catalog.creation_schema(&name(&table.name), false)?;
+    if schema == table.schema {
+        return Ok(());
+    }
+    let sequences =
+        pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|of| of.table == table.id));
+    let sequences: Vec<_> = sequences.cloned().collect();
+    let indexes =
+        table.indexes.iter().map(|index| &index.name).chain(table.special_indexes.iter().map(|index| &index.name));
+    let names = indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|one| &one.name));
+    for name in names {
+        if pending.catalog.has_relation(&schema, name) {
+            let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
+            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
+    }
+    for old in sequences {
+        let new = SequenceDescriptor { schema: schema.clone(), version: old.version + 1, ..(*old).clone() };
+        super::sequence::put(pending, &old, new)?;
+    }
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    pending.put(Arc::new(TableDescriptor { schema, ..foreign_key::next(&table) }));
+    object::follow(pending, &table)
+}
+
+fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {
+    let object = Securable::table(table);
+    pending.protect(&object, Protection { binds_owner, ..Protection::clone(&pending.catalog.protection(&object)) });
+}

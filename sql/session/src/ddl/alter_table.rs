@@ -1,0 +1,301 @@
+//! ALTER TABLE as a whole: the relation that it names, the order of its subcommands, and the heirs that follow.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Table,
+    access::{Class, Securable, denied},
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
+
+use super::{
+    Pending,
+    alter::{self, Altering},
+    family::{self, Place},
+    foreign_key, heirs, hint, sequence,
+};
+
+/// Subcommands run in the order of their passes, as in PostgreSQL 15. Within a pass they keep the order of the text.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Drop,
+    AlterType,
+    /// DROP of a column that a USING reads: USING computes over the old row.
+    LateDrop,
+    AddColumn,
+    /// ADD CONSTRAINT waits here, and then joins its own pass behind the constraints of new columns.
+    AddConstraint,
+    NotNull,
+    UsingIndex,
+    AddIndex,
+    OtherConstraint,
+    Misc,
+}
+
+impl Pass {
+    /// `converted` are the positions of the columns that the statement's USING clauses read.
+    fn of(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
+        match action {
+            AlterAction::DropColumn { name, .. } if table.position(name).is_some_and(|at| converted.contains(&at)) => {
+                Pass::LateDrop
+            }
+            AlterAction::DropColumn { .. } | AlterAction::DropConstraint { .. } => Pass::Drop,
+            AlterAction::AddColumn { .. } => Pass::AddColumn,
+            AlterAction::AddConstraint { .. } => Pass::AddConstraint,
+            AlterAction::AlterColumn(_, action) => match action {
+                ColumnAction::DropDefault
+                | ColumnAction::DropNotNull
+                | ColumnAction::DropIdentity { .. }
+                | ColumnAction::DropExpression { .. } => Pass::Drop,
+                ColumnAction::SetType { .. } => Pass::AlterType,
+                ColumnAction::SetNotNull => Pass::NotNull,
+                ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => Pass::OtherConstraint,
+                ColumnAction::SetIdentity(_) => Pass::Misc,
+            },
+            _ => Pass::Misc,
+        }
+    }
+
+    fn of_constraint(constraint: &Constraint) -> Self {
+        match constraint {
+            Constraint::Key(key) if key.using_index.is_some() => Pass::UsingIndex,
+            Constraint::Key(_) => Pass::AddIndex,
+            Constraint::Check(_) | Constraint::ForeignKey(_) => Pass::OtherConstraint,
+        }
+    }
+}
+
+/// The table that the statement changes: the named table, or that of the named index.
+pub fn table<'a>(catalog: &'a CatalogSnapshot, alter: &AlterTable) -> Option<&'a Table> {
+    let Securable { class, schema, name, .. } = catalog.securable_relation(&alter.name.pair()).ok()?;
+    match class {
+        Class::Index => catalog.table_of_index(schema.as_deref(), &name),
+        _ => catalog.resolve(schema.as_deref(), &name).ok(),
+    }
+}
+
+/// The statement is an ALTER TABLE that does what ALTER VIEW does. [`super::object::define`] runs such a statement.
+pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
+    let is_view = |found: Securable| found.class == Class::View && !found.is_builtin();
+    alter.class == Class::Table
+        && alter
+            .actions
+            .iter()
+            .all(|action| applies_to(action, Class::View) && !matches!(action, AlterAction::Owner(_)))
+        && catalog.securable_relation(&alter.name.pair()).is_ok_and(is_view)
+}
+
+/// PostgreSQL takes the subcommand for a relation of this class.
+fn applies_to(action: &AlterAction, class: Class) -> bool {
+    match action {
+        AlterAction::Rename(_) | AlterAction::Owner(_) | AlterAction::Hint(_) => true,
+        AlterAction::SetSchema(_) => class != Class::Index,
+        AlterAction::RenameColumn { .. } => class != Class::Sequence,
+        AlterAction::AttachIndex(_) => class == Class::Index,
+        AlterAction::AlterColumn(_, ColumnAction::SetDefault(_) | ColumnAction::DropDefault) => {
+            matches!(class, Class::Table | Class::View)
+        }
+        _ => class == Class::Table,
+    }
+}
+
+/// 42809 unless the statement and each subcommand fit the relation's class. 42501 for a system relation.
+fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
+    let name = &found.name;
+    if found.is_builtin() {
+        return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
+    }
+    let takes_any =
+        matches!((alter.class, &alter.actions[..]), (Class::Table, _) | (Class::Index, [AlterAction::Rename(_)]));
+    if alter.class != found.class && !takes_any {
+        let article = if alter.class == Class::Index { "an" } else { "a" };
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{name}\" is not {article} {}", alter.class.noun()),
+        ));
+    }
+    let Some(action) = alter.actions.iter().find(|action| !applies_to(action, found.class)) else { return Ok(()) };
+    let message = format!("ALTER action {} cannot be performed on relation \"{name}\"", action.words());
+    let plural = if found.class == Class::Index { "es" } else { "s" };
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+        .with_detail(format!("This operation is not supported for {}{plural}.", found.class.noun())))
+}
+
+/// Runs the statement in `pending`. Returns the notices.
+pub async fn run(place: Place<'_>, pending: &mut Pending, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
+    let found = match pending.catalog.securable_relation(&alter.name.pair()) {
+        Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
+            let message = format!("relation \"{}\" does not exist, skipping", alter.name.name);
+            return Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)]);
+        }
+        found => found?,
+    };
+    check_class(alter, &found)?;
+    match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
+        Some(table) => {
+            let altering = Altering {
+                gateway: place.gateway,
+                transaction: place.transaction,
+                facts: place.facts,
+                only: alter.only,
+            };
+            run_passes(&altering, pending, &table, &alter.actions).await
+        }
+        None => alter
+            .actions
+            .iter()
+            .try_for_each(|action| change_other(pending, alter, &found, action))
+            .map(|()| Vec::new()),
+    }
+}
+
+/// A subcommand on an index or a sequence.
+fn change_other(pending: &mut Pending, alter: &AlterTable, found: &Securable, action: &AlterAction) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
+        (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
+            .and_then(|()| super::object::follow(pending, table)),
+        (AlterAction::AttachIndex(other), ..) => family::attach_index(pending, &alter.name, other),
+        (AlterAction::Hint(said), Some(table), _) => {
+            let mut new = foreign_key::next(table);
+            hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
+        }
+        (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
+        (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
+        // Every sequence is replicated and durable.
+        (AlterAction::Hint(Hint::Unlogged(_)), _, Ok(_)) => Ok(()),
+        _ => Err(SqlError::unsupported(format!(
+            "{} … {} of {} \"{}\"",
+            alter.class.alter_tag(),
+            action.words(),
+            found.class.noun(),
+            found.name
+        ))),
+    }
+}
+
+async fn run_passes(
+    altering: &Altering<'_>,
+    pending: &mut Pending,
+    table: &Table,
+    actions: &[AlterAction],
+) -> SqlResult<Vec<SqlError>> {
+    let actions = &without_superseded(&pending.catalog, table, actions)?;
+    let converted = read_by_using(table, actions)?;
+    let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
+    for action in actions {
+        passes.entry(Pass::of(action, table, &converted)).or_default().push_back(action.clone());
+    }
+    while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
+        let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
+        super::detach::check_alterable(&pending.catalog, &table, &action)?;
+        heirs::check(&pending.catalog, &table, &action)?;
+        if let Some(notice) = skipped_column(&table, &action)? {
+            notices.push(notice);
+            continue;
+        }
+        let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
+        for constraint in action.constraints().iter().filter(|_| pass <= Pass::AddConstraint) {
+            let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
+            passes.entry(Pass::of_constraint(constraint)).or_default().push_back(later);
+        }
+        if pass != Pass::AddConstraint {
+            notices.extend(change_with_heirs(altering, pending, &table, &action).await?);
+        }
+    }
+    for action in actions {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) = action {
+            foreign_key::check_retyped((altering.gateway, altering.transaction), &pending.catalog, table.id, name)
+                .await?;
+        }
+    }
+    Ok(notices)
+}
+
+/// The notice of ADD COLUMN IF NOT EXISTS for a column that exists. 42701 without IF NOT EXISTS.
+fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
+    let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
+    let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
+    match (table.visible().any(|(_, known)| known.name == column.name), if_not_exists) {
+        (false, _) => Ok(None),
+        (true, true) => {
+            Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"))))
+        }
+        (true, false) => Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message)),
+    }
+}
+
+async fn change_with_heirs(
+    altering: &Altering<'_>,
+    pending: &mut Pending,
+    table: &Table,
+    action: &AlterAction,
+) -> SqlResult<Vec<SqlError>> {
+    if altering.only {
+        heirs::check_only(table, action)?;
+        heirs::leave_to_children(pending, table, action);
+    }
+    let before = Arc::clone(&pending.catalog);
+    let mut notices = Box::pin(altering.change(pending, table, action)).await?;
+    if !table.family.has_others_rows() || !action.recurses() {
+        return Ok(notices);
+    }
+    let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
+    for heir in below.into_iter().filter(|_| !altering.only) {
+        let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
+        let (Some(now), Some(heir)) = (now, heir) else { continue };
+        super::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
+        notices.extend(heirs::merge(pending, &before, action, &heir));
+        if let Some(action) = heirs::followed(&pending.catalog, action, (table, &now), &heir)? {
+            notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
+        }
+    }
+    family::check_keys(pending, table.id).map(|()| notices)
+}
+
+/// Of several ALTER TYPE for one column the last counts, because each computes over the old row. 0A000 if an earlier one changes the type.
+fn without_superseded(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    actions: &[AlterAction],
+) -> SqlResult<Vec<AlterAction>> {
+    let mut kept = Vec::with_capacity(actions.len());
+    for (at, action) in actions.iter().enumerate() {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, .. }) = action
+            && let Some(column) = table.position(name)
+            && actions[at + 1..].iter().any(
+                |later| matches!(later, AlterAction::AlterColumn(other, ColumnAction::SetType { .. }) if other == name),
+            )
+        {
+            if super::type_name::resolve(type_name, catalog)? != table.columns[column].column_type {
+                let message = format!("cannot alter type of column \"{name}\" twice");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+        } else {
+            kept.push(action.clone());
+        }
+    }
+    Ok(kept)
+}
+
+/// The positions of the columns that USING clauses read.
+///
+/// 0A000 for a column whose type an earlier subcommand changes. PostgreSQL would read that column's old values.
+fn read_by_using(table: &Table, actions: &[AlterAction]) -> SqlResult<Vec<usize>> {
+    let (mut read, mut retyped) = (Vec::new(), Vec::new());
+    for action in actions {
+        let AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. }) = action else { continue };
+        let own = using.as_ref().map(|using| table.read_by(&using.text)).unwrap_or_default();
+        if let Some(name) = own.iter().map(|at| &table.columns[*at].name).find(|name| retyped.contains(name)) {
+            let what = format!("USING over column \"{name}\", whose type the same statement changes before,");
+            return Err(SqlError::unsupported(what).with_hint("Change the type of that column last."));
+        }
+        read.extend(own);
+        retyped.push(name);
+    }
+    Ok(read)
+}

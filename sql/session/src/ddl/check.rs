@@ -1,0 +1,46 @@
+//! New CHECK constraints: their bound conditions and their names.
+
+use catalog::{
+    TableDescriptor,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::{
+    binding::{TextKind, columns_of, has_subquery},
+    ddl::CheckClause,
+};
+use table::expression::Expression;
+
+use super::Pending;
+
+/// A new constraint of a table; `taken` are the names of its other constraints.
+pub fn described(
+    pending: &Pending,
+    table: &TableDescriptor,
+    said: CheckClause,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<CheckDescriptor> {
+    if has_subquery(&said.expr) {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
+    }
+    let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &said.expr)?);
+    let columns = columns_of(&expr);
+    if columns.iter().any(|name| table.position(name).is_none()) {
+        return Err(SqlError::unsupported("a system column or a whole row in a check constraint"));
+    }
+    Expression::check(&expr, &catalog.saying(table, &expr))?;
+    let name = match said.name {
+        Some(name) if taken.contains(&name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        Some(name) => name,
+        None => {
+            let mut one = columns.iter();
+            let column = one.next().filter(|_| one.next().is_none()).map_or("", String::as_str);
+            catalog.free_name(&table.schema, [&table.name, column], "check", taken)
+        }
+    };
+    Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: said.no_inherit })
+}

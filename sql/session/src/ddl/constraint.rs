@@ -1,0 +1,249 @@
+//! ALTER TABLE … ADD and VALIDATE CONSTRAINT.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    store::{self, rows_of},
+    types::FormatSettings,
+};
+use kv::Txn;
+use pg::ddl::{CheckClause, Constraint, KeyClause};
+use proto::Timestamp;
+
+use super::{
+    Pending, check,
+    create_table::{self, Key},
+    foreign_key, index, primary_key, validate,
+};
+use crate::{cancel::Guard, gateway::Gateway};
+use table::expression::{Check, SharedEvaluator};
+
+/// The transaction that a change of the schema is part of.
+pub struct DdlTransaction<'a> {
+    /// Computes defaults, constraints and index keys for the stored rows.
+    pub evaluator: SharedEvaluator<'a>,
+    /// It consists of this statement.
+    pub single: bool,
+    /// If it has begun.
+    pub txn: Option<Txn>,
+    /// The snapshot of its later statements, if that is taken already.
+    pub snapshot: Option<Timestamp>,
+    /// It is serializable.
+    pub serializable: bool,
+    /// The session's time zone and styles, and when the transaction began. New values of rows depend on them.
+    pub settings: FormatSettings,
+    /// How long the statement waits for each lock: lock_timeout; `None`: as long as it takes.
+    pub lock_timeout: Option<Duration>,
+    /// What ends the statement while it reads and writes many rows.
+    pub(crate) guard: Guard,
+    /// Shows the progress of index builds and copies.
+    pub(crate) backend: Arc<crate::backend::Backend>,
+    /// Others still write the table, until the statement takes this lock.
+    pub(crate) late_lock: Option<super::rewrite::LateLock>,
+}
+
+impl DdlTransaction<'_> {
+    /// Reads these tables, which nobody else writes now: what is committed, and what the transaction itself has changed. 0A000 for changes of a
+    /// serializable one: it does not see what was committed since it began, and tables that it has made itself are filled in that way.
+    pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor], what: &str) -> SqlResult<Txn> {
+        let written = |table: &&&TableDescriptor| {
+            let range = rows_of(table.storage_id);
+            self.txn.as_ref().is_some_and(|txn| txn.may_have_written(&range))
+        };
+        match (&self.txn, tables.iter().find(written)) {
+            (Some(_), Some(table)) if self.serializable => {
+                let message =
+                    format!("{what} behind changes of rows of \"{}\" in one serializable transaction", table.name);
+                Err(SqlError::unsupported(message).with_hint("Say it before them, or in a transaction of its own."))
+            }
+            (Some(txn), Some(_)) => Ok(txn.at_fresh_snapshot()),
+            _ => Ok(gateway.client().begin().await?),
+        }
+    }
+}
+
+/// ADD CONSTRAINT.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    constraint: &Constraint,
+    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    match constraint {
+        Constraint::Key(key @ KeyClause { using_index: Some(index), .. }) => {
+            add_using(gateway, pending, table, (key, index), transaction).await
+        }
+        Constraint::Key(key) if key.primary => {
+            primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, transaction)
+                .await
+        }
+        Constraint::Key(key) => {
+            index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, transaction).await
+        }
+        Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, (not_valid, transaction)).await,
+        Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), (not_valid, transaction)).await,
+    }
+}
+
+/// ADD … USING INDEX. A primary key rewrites the table, and a deferrable constraint builds the index anew.
+async fn add_using(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    (key, old): (&KeyClause, &str),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let (name, primary, deferral) = (key.name.as_deref().unwrap_or(old).to_owned(), key.primary, key.deferral);
+    let unfit = |message: String| {
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("Cannot create a primary key or unique constraint using such an index."))
+    };
+    let found = match table.public_indexes().find(|index| index.name == old) {
+        _ if table.family.partitioned_by.is_some() => {
+            return Err(SqlError::unsupported("USING INDEX on a partitioned table"));
+        }
+        _ if !table.has_index(old) => {
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
+        }
+        _ if table.has_constraint(old) => {
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{old}\" is already associated with a constraint"),
+            ));
+        }
+        Some(index) if !index.unique => return unfit(format!("\"{old}\" is not a unique index")),
+        Some(index) if index.columns.iter().all(|column| !column.descending && !column.nulls_first) => index,
+        _ => return unfit(format!("index \"{old}\" is not a valid index of all rows by plain columns")),
+    };
+    if name != old && (pending.catalog.has_relation(&table.schema, &name) || table.has_constraint(&name)) {
+        return Err(store::duplicate_relation(&name));
+    }
+    if !primary && deferral == Deferral::Never {
+        let mut new = foreign_key::next(table);
+        new.indexes
+            .iter_mut()
+            .filter(|index| index.id == found.id)
+            .for_each(|index| (index.constraint, index.name) = (true, name.clone()));
+        pending.put(Arc::new(new));
+        return Ok(());
+    }
+    if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
+        return Err(SqlError::unsupported("such a constraint USING an index that foreign keys use"));
+    }
+    index::remove(pending, table, found.id);
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
+    if primary {
+        return primary_key::add_key(gateway, pending, &table, Key { name, columns, deferral }, transaction).await;
+    }
+    index::add(
+        gateway,
+        pending,
+        &table,
+        index::Unique {
+            name,
+            columns,
+            included: found.included.clone(),
+            nulls_distinct: found.nulls_distinct,
+            deferral,
+            primary,
+        },
+        transaction,
+    )
+    .await
+}
+
+/// 23514 for a row that breaks a CHECK.
+async fn check_rows(
+    gateway: &Gateway,
+    pending: &Pending,
+    table: &Table,
+    (check, transaction): (&CheckDescriptor, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let reader = transaction.reader(gateway, &[table], "a CHECK constraint").await?;
+    transaction
+        .guard
+        .run(validate::check(
+            &reader,
+            table,
+            &Check::new(&pending.catalog.saying(table, &check.expr), check),
+            transaction.evaluator,
+        ))
+        .await
+}
+
+async fn add_check(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    said: CheckClause,
+    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let taken: Vec<String> = names_of(table);
+    let described = CheckDescriptor { not_valid, ..check::described(pending, table, said, id, &taken)? };
+    if !not_valid {
+        check_rows(gateway, pending, table, (&described, transaction)).await?;
+    }
+    let mut new = foreign_key::next(table);
+    new.checks.push(described);
+    new.checks.sort_by(|a, b| a.name.cmp(&b.name));
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+pub(super) fn names_of(table: &TableDescriptor) -> Vec<String> {
+    let checks = table.checks.iter().map(|check| &check.name);
+    let keys = table.foreign_keys.iter().map(|key| &key.name);
+    let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);
+    checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
+}
+
+/// 42704.
+pub(super) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
+    SqlError::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
+    )
+}
+
+/// VALIDATE CONSTRAINT. Whoever writes keeps the constraint already, so nobody is held.
+pub async fn validate(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    table: &Table,
+    (name, transaction): (&str, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
+        if let Some(at) = table.checks.iter().position(|check| check.name == name) {
+            if table.checks[at].not_valid {
+                check_rows(gateway, pending, table, (&table.checks[at], transaction)).await?;
+                let mut new = foreign_key::next(table);
+                new.checks[at].not_valid = false;
+                pending.put(Arc::new(new));
+            }
+            return Ok(());
+        }
+        if table.has_constraint(name) {
+            let message = format!(
+                "constraint \"{name}\" of relation \"{}\" is not a foreign key or check constraint",
+                table.name
+            );
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        return Err(unknown(table, name));
+    };
+    if key.validated {
+        return Ok(());
+    }
+    validate::foreign_key((gateway, transaction), &pending.catalog, table, key).await?;
+    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    new.foreign_keys.iter_mut().filter(|known| known.name == name).for_each(|known| known.validated = true);
+    pending.put(Arc::new(new));
+    Ok(())
+}

@@ -1,0 +1,333 @@
+//! CREATE TABLE.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
+    annotation::{Topic, WHOLE},
+    descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    family::OnCommit,
+    foreign_key::Deferral,
+    name::quoted,
+    sequence::Owner,
+    store,
+    system::oids,
+    types::PgType,
+};
+use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
+
+use super::{
+    Pending, check,
+    column::{self, Draws},
+    foreign_key,
+    index::{self, Unique},
+};
+use crate::gateway::Gateway;
+use table::expression::Expression;
+
+/// A notice for the client, when there is one.
+pub type Notice = Option<SqlError>;
+
+/// Creates a table in `pending`, with the sequences and indexes its definition asks for.
+pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Notice> {
+    let name = &create.name;
+    let schema = pending.catalog.creation_schema(name, create.temporary)?;
+    if pending.catalog.has_relation(&schema, &name.name) {
+        let duplicate = store::duplicate_relation(&name.name);
+        if !create.if_not_exists {
+            return Err(duplicate);
+        }
+        let message = format!("{}, skipping", duplicate.message);
+        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+    }
+    let mut design = describe(create, (schema, name.name.clone()), &pending.catalog)?;
+    design.table.family.on_commit = match create.on_commit {
+        Some(_) if !design.table.is_temporary() => {
+            return Err(SqlError::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                "ON COMMIT can only be used on temporary tables",
+            ));
+        }
+        Some(CommitAction::DeleteRows) => OnCommit::DeleteRows,
+        Some(CommitAction::Drop) => OnCommit::Drop,
+        Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
+    };
+    super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
+    design.table.annotate(Topic::Unlogged, WHOLE, create.unlogged.then(String::new));
+    for (at, definition) in create.columns.iter().enumerate() {
+        column::annotate(&mut design.table, at, definition)?;
+    }
+    let usual = format!("{}_pkey", design.table.name);
+    if design.table.primary_key.as_ref() == Some(&usual) {
+        // The usual name may be too long, or that of a table that had this name before.
+        let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
+        design.table.primary_key = Some(free);
+    }
+    let references = std::mem::take(&mut design.references);
+    let mut table = made(gateway, pending, design, references.len()).await?;
+    add_references(&pending.catalog, &mut table, &references)?;
+    foreign_key::link(pending, &table);
+    pending.create(Arc::new(table));
+    Ok(None)
+}
+
+/// The constraints of a table whose id is known; the ids behind the table's own and those of what is made with it are theirs.
+fn add_references(
+    catalog: &CatalogSnapshot,
+    table: &mut TableDescriptor,
+    references: &[ForeignKeyClause],
+) -> SqlResult<()> {
+    let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
+    let drawn = table.columns.iter().filter_map(|column| column.sequence);
+    let mut id = used.chain(drawn).chain([table.id]).max().unwrap_or(table.id);
+    for said in references {
+        id += 1;
+        let key = foreign_key::described(catalog, table, said, id, &[])?;
+        if key.parent == table.id {
+            table.family.referrers = vec![table.id];
+        }
+        table.foreign_keys.push(key);
+    }
+    Ok(())
+}
+
+/// The table of a design, whose sequences go into `pending`, under new ids; `more` ids behind theirs are free.
+async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: usize) -> SqlResult<TableDescriptor> {
+    let catalog = &Arc::clone(&pending.catalog);
+    let Design { mut table, draws, uniques, checks, .. } = design;
+    let mut names = vec![table.name.clone()];
+    names.extend(table.primary_key.clone());
+    if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
+        return Err(store::duplicate_relation(taken));
+    }
+    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
+    table.id = id;
+    table.storage_id = id;
+    for (at, draws) in draws {
+        let sequence = match draws {
+            Draws::Named(name) => named_sequence(catalog, &name)?,
+            Draws::New(options) => {
+                id += 1;
+                let sequence = owned_sequence(catalog, &table, at, &options, id, &names)?;
+                names.push(sequence.name.clone());
+                if table.columns[at].identity.is_none() {
+                    table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
+                }
+                pending.create_sequence(Arc::new(sequence));
+                id
+            }
+        };
+        table.columns[at].sequence = Some(sequence);
+    }
+    (0..table.columns.len()).try_for_each(|at| super::default::bind(pending, &mut table, at))?;
+    for unique in uniques {
+        id += 1;
+        let index = index::unique_index(catalog, &table, unique, id, &names)?;
+        names.push(index.name.clone());
+        table.indexes.push(index);
+    }
+    for said in checks {
+        id += 1;
+        let check = check::described(pending, &table, said, id, &names[1..])?;
+        names.push(check.name.clone());
+        table.checks.push(check);
+    }
+    table.checks.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(table)
+}
+
+pub(super) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult<u32> {
+    match oids::split_name(name).as_slice() {
+        [name] => catalog.resolve_sequence(None, name).map(|sequence| sequence.id),
+        [schema, name] => {
+            let sequence = catalog.resolve_sequence(Some(schema), name)?;
+            catalog.check_schema_usage(&catalog::access::Securable::sequence(sequence)).map(|()| sequence.id)
+        }
+        _ => Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+    }
+}
+
+/// The sequence of a serial or identity column.
+pub(super) fn owned_sequence(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    at: usize,
+    options: &SequenceOptions,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<SequenceDescriptor> {
+    let column = &table.columns[at];
+    let mut sequence = super::sequence::described(options, column.column_type.pg_type, catalog)?;
+    sequence.schema.clone_from(&table.schema);
+    sequence.name = match options.name.clone() {
+        None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken),
+        Some(said) if said.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
+            let message = "sequence must be in same schema as table it is linked to";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Some(said) if taken.contains(&said.name) || catalog.has_relation(&table.schema, &said.name) => {
+            return Err(store::duplicate_relation(&said.name));
+        }
+        Some(said) => said.name,
+    };
+    (sequence.id, sequence.value_id) = (id, id);
+    sequence.owner = Some(Owner { table: table.id, column: column.id });
+    Ok(sequence)
+}
+
+/// The table that a CREATE TABLE with SPLIT describes, without ids. 0A000 unless the statement has all of the table's columns and rows.
+pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
+    if !create.likes.is_empty() || !create.parents.is_empty() || create.partition_key.is_some() {
+        return Err(SqlError::unsupported("CREATE TABLE … SPLIT with LIKE, INHERITS or partitions"));
+    }
+    let name = (catalog.creation_schema(&create.name, create.temporary)?, create.name.name.clone());
+    describe(create, name, catalog).map(|design| design.table)
+}
+
+/// A table, and what is to be made with it.
+struct Design {
+    table: TableDescriptor,
+    /// Positions of columns whose default is drawn from a sequence.
+    draws: Vec<(usize, Draws)>,
+    uniques: Vec<Unique>,
+    checks: Vec<CheckClause>,
+    references: Vec<ForeignKeyClause>,
+}
+
+/// 54011 for too many columns.
+pub fn check_width(create: &CreateTable) -> SqlResult<()> {
+    match create.columns.len() < MAX_COLUMNS {
+        true => Ok(()),
+        false => {
+            Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
+        }
+    }
+}
+
+fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &CatalogSnapshot) -> SqlResult<Design> {
+    check_width(create)?;
+    let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
+    let mut key: Option<Key> = None;
+    let (mut draws, mut uniques, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut references = Vec::new();
+    for definition in &create.columns {
+        let at = columns.len();
+        let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
+        if columns.iter().any(|known| known.name == column.name) {
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{}\" specified more than once", column.name),
+            ));
+        }
+        columns.push(column);
+        draws.extend(drawn.map(|drawn| (at, drawn)));
+    }
+    for constraint in &create.constraints {
+        match constraint {
+            Constraint::Key(primary) if primary.primary => set_key(&mut key, &name, read_key(primary, &columns)?)?,
+            Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
+            Constraint::ForeignKey(key) => references.push(key.clone()),
+            Constraint::Check(check) => checks.push(check.clone()),
+        }
+    }
+    let mut uniques = without_repeats(&mut key, uniques);
+    let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
+    uniques.splice(0..0, beside);
+    let table = TableDescriptor { schema, primary_key, ..TableDescriptor::new(0, name, columns, key) };
+    Ok(Design { table, draws, uniques, checks, references })
+}
+
+/// Leaves out each UNIQUE that says the same as the primary key or an earlier one. That one takes its name, if it has none.
+fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
+    let mut kept: Vec<Unique> = Vec::new();
+    for unique in said {
+        if !unique.included.is_empty() {
+            kept.push(unique);
+            continue;
+        }
+        let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
+        let of_key = key.as_mut().filter(|key| (&key.columns, key.deferral, true) == own).map(|key| &mut key.name);
+        let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
+        match of_key.or(earlier.map(|known| &mut known.name)) {
+            Some(name) => *name = name.take().or(unique.name),
+            None => kept.push(unique),
+        }
+    }
+    kept
+}
+
+/// What a generated column is computed by. 42P17 for what gives another value each time.
+pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expression> {
+    let computed = Expression::assigned(text, table, column)?;
+    match computed.is_volatile() {
+        true => Err(SqlError::new(SqlState("42P17"), "generation expression is not immutable")),
+        false => Ok(computed),
+    }
+}
+
+/// A PRIMARY KEY as it was said.
+pub struct Key {
+    /// Its name, if it has one.
+    pub name: Option<String>,
+    /// Positions of its columns.
+    pub columns: Vec<usize>,
+    /// When it is checked.
+    pub deferral: Deferral,
+}
+
+impl Key {
+    /// One that may be deferred is no key that rows can be kept by: an index.
+    pub fn beside_rows(self) -> Result<Unique, Key> {
+        let Key { name, columns, deferral } = self;
+        match deferral {
+            Deferral::Never => Err(Key { name, columns, deferral }),
+            _ => Ok(Unique { name, columns, included: Vec::new(), nulls_distinct: true, deferral, primary: true }),
+        }
+    }
+}
+
+/// Reads a table's PRIMARY KEY. Rows are stored by the key, so it includes all other columns anyway.
+pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
+    let Unique { name, columns, deferral, .. } = index::read_unique(primary, columns)?;
+    Ok(Key { name, columns, deferral })
+}
+
+/// The primary key's name and columns, which get NOT NULL; or the hidden row id, which is added. Then maybe the primary key that is an
+/// index beside it.
+fn keyed_by(
+    key: Option<Key>,
+    table: &str,
+    columns: &mut Vec<ColumnDescriptor>,
+) -> (Option<String>, Vec<usize>, Option<Unique>) {
+    key.iter().flat_map(|key| &key.columns).for_each(|at| columns[*at].nullable = false);
+    match key.map(Key::beside_rows) {
+        Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),
+        other => {
+            columns.push(row_id());
+            (None, vec![columns.len() - 1], other.and_then(Result::ok))
+        }
+    }
+}
+
+fn set_key(key: &mut Option<Key>, table: &str, new: Key) -> SqlResult<()> {
+    if key.is_some() {
+        return Err(multiple_keys(table));
+    }
+    *key = Some(new);
+    Ok(())
+}
+
+/// 42P16.
+pub fn multiple_keys(table: &str) -> SqlError {
+    SqlError::new(
+        SqlState::INVALID_TABLE_DEFINITION,
+        format!("multiple primary keys for table \"{table}\" are not allowed"),
+    )
+}
+
+/// The hidden key of a table without one. Its id is 0, so that it takes no `attnum`.
+pub fn row_id() -> ColumnDescriptor {
+    let column = ColumnDescriptor::new(0, ROW_ID_COLUMN, PgType::Int8.plain());
+    ColumnDescriptor { nullable: false, hidden: true, ..column }
+}

@@ -1,0 +1,150 @@
+//! ALTER TABLE … DETACH PARTITION (PostgreSQL manual, ALTER TABLE).
+//!
+//! ```text
+//!   CONCURRENTLY   1  the parent notes the detach as pending, and commits: later snapshots leave the partition out
+//!                  2  the session waits for the transactions that use the parent, and holds no table lock
+//!                  3  the partition leaves under its own ACCESS EXCLUSIVE lock. After an interruption FINALIZE does this
+//! ```
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, CheckClause, DetachMode};
+
+use super::{
+    Pending, check, constraint,
+    expressions::copied,
+    family::{self, Place},
+    foreign_key, inherited_constraints, validate,
+};
+
+const FINALIZE_HINT: &str =
+    "Use ALTER TABLE ... DETACH PARTITION ... FINALIZE to complete the pending detach operation.";
+
+/// 55000.
+fn wrong_state(message: String) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+/// Runs the subcommand in `pending`; of CONCURRENTLY only the first step. 55000 unless the mode fits the state of the partition.
+pub async fn run(
+    place: Place<'_>,
+    pending: &mut Pending,
+    (table, partition): (&Table, &Table),
+    mode: DetachMode,
+) -> SqlResult<()> {
+    family::check_partitioned(table)?;
+    check_state(&pending.catalog, table, partition, mode)?;
+    match mode {
+        DetachMode::Immediate => family::leave(pending, partition.id, Some(table.id))?,
+        DetachMode::Concurrently => {
+            family::change_family(pending, table.id, |family| family.detach_pending = Some(partition.id))
+        }
+        DetachMode::Finalize => {
+            keep_bound(place, pending, partition).await?;
+            return family::leave(pending, partition.id, Some(table.id));
+        }
+    }
+    check_unreferenced(place, pending, table, partition).await
+}
+
+fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode: DetachMode) -> SqlResult<()> {
+    let (name, is_pending) = (&partition.name, catalog.is_detach_pending(partition.id));
+    let has_default =
+        table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| family::is_default(child));
+    Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
+        (DetachMode::Concurrently, _) if has_default => {
+            wrong_state("cannot detach partitions concurrently when a default partition exists".to_owned())
+        }
+        (DetachMode::Concurrently, Some(other)) => {
+            let (other, schema, table) = (&other.name, &table.schema, &table.name);
+            wrong_state(format!(
+                "partition \"{other}\" already pending detach in partitioned table \"{schema}.{table}\""
+            ))
+            .with_hint(FINALIZE_HINT)
+        }
+        _ if !table.family.children.contains(&partition.id) => {
+            let message = format!("relation \"{name}\" is not a partition of relation \"{}\"", table.name);
+            SqlError::new(SqlState::UNDEFINED_TABLE, message)
+        }
+        (DetachMode::Immediate, _) if is_pending => wrong_state(format!("cannot detach partition \"{name}\""))
+            .with_detail("The partition is being detached concurrently or has an unfinished detach.")
+            .with_hint(FINALIZE_HINT),
+        (DetachMode::Finalize, _) if !is_pending => {
+            wrong_state(format!("cannot complete detaching partition \"{name}\""))
+                .with_detail("There's no pending concurrent detach.")
+        }
+        _ => return Ok(()),
+    })
+}
+
+/// 55000 for ALTER TABLE of a partition whose detach is pending. Names may change.
+pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    use AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
+    match action {
+        Rename(_)
+        | RenameColumn { .. }
+        | RenameConstraint { .. }
+        | SetSchema(_)
+        | Detach { mode: DetachMode::Finalize, .. } => Ok(()),
+        _ if catalog.is_detach_pending(table.id) => {
+            let message = format!("cannot alter partition \"{}\" with an incomplete detach", table.name);
+            Err(wrong_state(message).with_hint(FINALIZE_HINT))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Makes the bound a CHECK constraint of the partition and of its own partitions, unless it has the same one.
+/// A hash bound names the parent, so it is not kept.
+async fn keep_bound(place: Place<'_>, pending: &mut Pending, partition: &Table) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let Some(bound) = &partition.family.partition else { return Ok(()) };
+    let names = catalog::names::of_table(partition, &catalog)?;
+    if catalog
+        .upwards(partition.id)
+        .skip(1)
+        .any(|above| names.partition_key(above.id).is_some_and(|key| key.strategy == 'h'))
+    {
+        return Ok(());
+    }
+    let members = catalog.descendants(partition.id);
+    let taken = Vec::from_iter(members.iter().flat_map(|member| constraint::names_of(member)));
+    let first_id = place.gateway.new_ids(members.len() as u32).await?;
+    let mut name = None;
+    for (id, member) in (first_id..).zip(members) {
+        let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false };
+        let added = check::described(pending, member, clause, id, &taken)?;
+        for own in member.checks.iter().filter(|own| member.id == partition.id && !own.not_valid) {
+            if !inherited_constraints::differ(&catalog, (member, &own.expr), (member, &added.expr))? {
+                return Ok(());
+            }
+        }
+        name = Some(added.name.clone());
+        let mut new = foreign_key::next(member);
+        new.checks.push(added);
+        new.checks.sort_by(|a, b| a.name.cmp(&b.name));
+        pending.put(Arc::new(new));
+    }
+    Ok(())
+}
+
+/// 23503 when a foreign key references a row of the partition, which `pending` no longer counts to `table`.
+async fn check_unreferenced(place: Place<'_>, pending: &Pending, table: &Table, partition: &Table) -> SqlResult<()> {
+    let catalog = &pending.catalog;
+    for (child, key) in catalog.keys_on(table) {
+        let Some(parent) = catalog.by_id(key.parent) else { continue };
+        if let Some(values) =
+            validate::first_orphan((place.gateway, place.transaction), catalog, (child, parent), key).await?
+        {
+            let (child, key) = catalog.declared_key(child, key);
+            let message =
+                format!("removing partition \"{}\" violates foreign key constraint \"{}\"", partition.name, key.name);
+            return Err(table::constraint::foreign::referenced(child, parent, key, &values).with_message(message));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,272 @@
+//! DROP of every kind of object, column and constraint.
+//!
+//! ```text
+//!   statement ──▶ Request: addresses ──▶ catalog::dependency::Closure ──▶ locks, 2BP01 or a notice ──▶ each entity is removed
+//! ```
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
+    access::{Class, Securable, denied},
+    dependency::Closure,
+    descriptor::PUBLIC_SCHEMA,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    names,
+    protection::Protection,
+    system::oids,
+};
+use pg::{
+    ObjectKind, TableName,
+    dependencies::{PG_CONSTRAINT, PG_OPERATOR},
+    oids::object_of,
+};
+
+use super::{
+    Pending, alter, constraint::DdlTransaction, domain, extension, family, foreign_key, index, object, primary_key,
+    special_index,
+};
+use crate::gateway::Gateway;
+
+/// What a statement wants to drop.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    /// The entities that the statement names.
+    pub named: Vec<Address>,
+    /// CASCADE.
+    pub cascade: bool,
+    /// The notices of IF EXISTS.
+    pub skipped: Vec<SqlError>,
+}
+
+impl Request {
+    /// Reads a DROP statement. Errors are PostgreSQL's; 42501 unless the user may drop what the statement names.
+    pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
+        let parsed = object::parsed(sql)?;
+        let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
+        let mut request = Request { cascade: said.cascade, ..Request::default() };
+        if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
+            for name in names {
+                let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
+                request.add(found, said.if_exists)?;
+            }
+        } else if let Some((class, names)) = &said.relations {
+            names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), said.if_exists))?;
+        } else {
+            let facts = pg::Facts {
+                schemas: catalog.searched().schemas().map(str::to_owned).collect(),
+                ..pg::Facts::default()
+            };
+            let found = object::names_for(&parsed, &facts, catalog)?.dropped_by(&parsed, &facts);
+            let (named, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
+            (request.named, request.skipped) = (named, skipped.into_iter().map(object::notice).collect());
+        }
+        for entity in request.named.iter().filter_map(|address| catalog.entity(*address)) {
+            catalog.holder(entity)?.iter().try_for_each(|holder| catalog.check_drop(holder))?;
+        }
+        Ok(request)
+    }
+
+    /// Adds what a name means. IF EXISTS makes a notice of the error for an unknown name.
+    pub(super) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
+        match found {
+            Ok(found) => self.named.extend(found),
+            Err(error) if if_exists && error.message.ends_with("does not exist") => {
+                self.skipped.push(SqlError::notice(
+                    Severity::Notice,
+                    SqlState::SUCCESS,
+                    format!("{}, skipping", error.message),
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// A relation of a class. 3F000, 42P01, 42704 for an index; 42809 for a relation of another class.
+fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
+    let found = catalog.securable_relation(name).or_else(|error| {
+        if error.sqlstate != SqlState::UNDEFINED_TABLE {
+            return Err(error);
+        }
+        name.0
+            .iter()
+            .filter(|schema| *schema != "pg_temp")
+            .try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+        let state = if class == Class::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
+        Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
+    })?;
+    let one = |class: Class| format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun());
+    if found.class != class {
+        let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), one(found.class));
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {}", found.name, one(class)))
+            .with_hint(hint));
+    }
+    if found.is_builtin() {
+        return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));
+    }
+    catalog.addresses_of(&found)
+}
+
+/// The order of removal. Each step may still need what a later step removes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Parts,
+    Columns,
+    Tables,
+    Others,
+}
+
+/// Drops what a request names, with all that depends on it. Returns the notices. 2BP01 without CASCADE.
+pub async fn run(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    request: Request,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Vec<SqlError>> {
+    let before = Arc::clone(&pending.catalog);
+    let closure = Closure::of(&before, &request.named)?;
+    let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
+    let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT;
+    let whole =
+        BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
+    let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
+    for (place, address) in (0..).zip(closure.addresses()) {
+        let Some(entity) = before.entity(address) else { continue };
+        let step = match entity {
+            // A partitioned table goes before its partitions, whose bounds then need no update.
+            Entity::Table(_) => (Step::Tables, -place),
+            part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
+            // One descriptor stands for a trigger, its constraint, and their copies on all partitions.
+            Entity::Object(object)
+                if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
+            {
+                continue;
+            }
+            Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
+            Entity::Column(table, _) => {
+                narrowed.insert(table.id);
+                (Step::Columns, place)
+            }
+            // The other operators are made anew without this one, while their types are still there.
+            Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
+                (Step::Parts, place)
+            }
+            Entity::Object(object) if is_part(address) || !is_needed_by_tables(object) => (Step::Parts, place),
+            Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (Step::Others, place),
+            _ => (Step::Parts, place),
+        };
+        steps.push((step, address));
+    }
+    steps.sort();
+    for (_, address) in &steps {
+        remove(gateway, pending, *address, transaction).await?;
+    }
+    let reshaped =
+        steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
+    if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
+        let column = pending.catalog.described(table.column_address(at));
+        return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
+            .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
+    }
+    object::follow_dropped_columns(&before, pending, narrowed).map(|()| notices)
+}
+
+fn is_needed_by_tables(object: &Object) -> bool {
+    use ObjectKind::{Extension, Function, Operator, OperatorClass, Type};
+    matches!(object.kind, Type | Function | Operator | OperatorClass | Extension)
+}
+
+/// Removes one entity, whose dependents are gone or go later in the same statement.
+async fn remove(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    address: Address,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let Some(entity) = catalog.entity(address) else { return Ok(()) };
+    match entity {
+        Entity::Table(table) => remove_table(pending, table)?,
+        Entity::Column(table, at) => {
+            let kept = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
+            pending.put(Arc::new(foreign_key::next(table).with_columns(&kept)));
+            alter::moved_columns(pending, table, &kept);
+        }
+        Entity::Default(table, at) => {
+            let mut new = foreign_key::next(table);
+            (new.columns[at].default, new.columns[at].generated, new.columns[at].sequence) = (None, None, None);
+            pending.put(Arc::new(new));
+        }
+        Entity::Index(table, _) if address.oid == oids::primary_index(table) => {
+            primary_key::drop(gateway, pending, table, transaction).await?;
+        }
+        Entity::Index(table, name) => match table.indexes.iter().find(|index| index.name == name) {
+            Some(index) => index::remove(pending, table, index.id),
+            None => special_index::remove(pending, table, name),
+        },
+        Entity::Constraint(table, _) => remove_constraint(pending, table, address),
+        Entity::Policy(table, policy) => {
+            let mut protection = Protection::clone(&catalog.protection(&Securable::table(table)));
+            protection.policies.retain(|other| other.id != policy.id);
+            pending.protect(&Securable::table(table), protection);
+            policy.conditions().for_each(|id| pending.drop_object(id));
+        }
+        Entity::Sequence(sequence) => pending.drop_sequence(sequence),
+        Entity::Schema(PUBLIC_SCHEMA) => {
+            pending.put_object(Arc::new(ObjectDescriptor::gone_public(gateway.new_ids(1).await?)))
+        }
+        Entity::Schema(name) => catalog.schema(name).into_iter().for_each(|schema| pending.drop_object(schema.id)),
+        Entity::Object(object)
+            if object.extension.is_none()
+                && (address.column != 0 || matches!(address.class, PG_CONSTRAINT | PG_OPERATOR)) =>
+        {
+            remove_part(pending, object, address)?;
+        }
+        Entity::Object(object) => pending.drop_object(object.id),
+        Entity::RowType(_) => {}
+    }
+    Ok(())
+}
+
+fn remove_table(pending: &mut Pending, table: &Table) -> SqlResult<()> {
+    if !table.foreign_keys.is_empty() {
+        foreign_key::remove(pending, table.id, &Vec::from_iter(table.foreign_keys.iter().map(|key| key.id)));
+    }
+    family::leave(pending, table.id, None)?;
+    pending.catalog.by_id(table.id).cloned().iter().for_each(|table| pending.drop(table));
+    Ok(())
+}
+
+/// A check or a foreign key. Any other constraint has gone with its index.
+fn remove_constraint(pending: &mut Pending, table: &Table, address: Address) {
+    match table.foreign_keys.iter().find(|key| oids::of(key.id) == address.oid) {
+        Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
+        None => {
+            let mut new = foreign_key::next(table);
+            new.checks.retain(|check| oids::of(check.id) != address.oid);
+            pending.put(Arc::new(new));
+        }
+    }
+}
+
+/// An attribute of a composite type, a constraint of a domain, or an operator. Other operators forget their commutator or negator.
+fn remove_part(pending: &mut Pending, object: &Object, part: Address) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let is_linked = |other: &&Object| {
+        let says = |name: &String| other.statements.iter().any(|text| text.contains(name));
+        part.class == PG_OPERATOR && other.extension.is_none() && object.others.iter().chain([&object.name]).any(says)
+    };
+    let linked = catalog.of_kind(ObjectKind::Operator).filter(is_linked).chain([object]);
+    for group in names::groups(BTreeSet::from_iter(linked.map(|own| own.id)).into_iter(), &catalog)? {
+        let now = group.kept.names.without(part)?;
+        for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
+            match now.object(old.id) {
+                Some(left) => pending.put_object(old.remade(left, now.restated(old.id, &old.statements, &now)?)),
+                None => pending.drop_object(old.id),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,323 @@
+//! FOREIGN KEY in CREATE and ALTER TABLE.
+//!
+//! A constraint comes between two tables while both are locked against writers: whoever wrote by the older schema has
+//! committed or failed, whoever writes by the new one keeps the constraint.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
+    error::{SqlError, SqlResult, SqlState},
+    types::PgType,
+};
+use pg::ddl::ForeignKeyClause;
+
+use super::{Pending, constraint::DdlTransaction, index::joined, validate};
+use crate::gateway::Gateway;
+
+/// The table a constraint of `child` references: itself, or one of the catalog. 42P01 when there is none.
+fn parent_of<'a>(
+    catalog: &'a CatalogSnapshot,
+    child: &'a TableDescriptor,
+    said: &ForeignKeyClause,
+) -> SqlResult<&'a TableDescriptor> {
+    let schema = said.parent.schema.as_deref();
+    if said.parent.name == child.name && schema.is_none_or(|schema| schema == child.schema) {
+        return Ok(child);
+    }
+    catalog.resolve(schema, &said.parent.name).map(|table| &**table)
+}
+
+/// The constraint of `child`; `taken` are names of others that are about to come.
+pub fn described(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    said: &ForeignKeyClause,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<ForeignKeyDescriptor> {
+    let parent = parent_of(catalog, child, said)?;
+    let columns = positions(child, &said.columns)?;
+    let (referenced, index) = match said.referenced.is_empty() {
+        true if parent.primary_key.is_some() => (parent.key.clone(), PRIMARY_INDEX),
+        true if parent.has_primary_key() => return Err(never_sure(parent, "primary key")),
+        true => {
+            let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        }
+        false => {
+            let referenced = positions(parent, &said.referenced)?;
+            if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
+                let message = "foreign key referenced-columns list must not contain duplicates";
+                return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+            }
+            let index = unique_index(parent, &referenced);
+            (referenced, index?)
+        }
+    };
+    if columns.len() != referenced.len() {
+        let message = "number of referencing and referenced columns for foreign key disagree";
+        return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+    }
+    let name = named(catalog, child, said.name.as_ref(), &columns, taken)?;
+    for (own, other) in columns.iter().zip(&referenced) {
+        check_types(&name, (child, *own), (parent, *other))?;
+    }
+    if child.is_temporary() != parent.is_temporary() {
+        let kind = if child.is_temporary() { "temporary" } else { "permanent" };
+        return Err(SqlError::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
+    }
+    Ok(ForeignKeyDescriptor {
+        id,
+        name,
+        set_on_delete: set_on_delete(child, said)?,
+        columns,
+        parent: parent.id,
+        referenced,
+        index,
+        match_full: said.match_full,
+        on_update: said.on_update,
+        on_delete: said.on_delete,
+        deferral: said.deferral,
+        validated: true,
+    })
+}
+
+fn set_on_delete(child: &TableDescriptor, said: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
+    positions(child, &said.set_on_delete)?;
+    if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
+        let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
+        return Err(SqlError::new(SqlState("42P10"), message));
+    }
+    Ok((0..said.columns.len()).filter(|place| said.set_on_delete.contains(&said.columns[*place])).collect())
+}
+
+fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
+    if names.len() > MAX_KEY_COLUMNS {
+        let message = format!("cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
+        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    let position = |name: &String| {
+        let at = table.position(name).filter(|at| !table.columns[*at].hidden);
+        at.ok_or_else(|| {
+            let message = format!("column \"{name}\" referenced in foreign key constraint does not exist");
+            SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+        })
+    };
+    names.iter().map(position).collect()
+}
+
+/// 55000: rows may have a key twice for a while, and which of them would be the parent?
+fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
+    let message = format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+/// The index that makes these columns unique at any moment; 42830 when there is none, 55000 when it is deferrable.
+fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
+    parent.unique_index(columns).ok_or_else(|| {
+        match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
+            true => never_sure(parent, "unique constraint"),
+            false => catalog::links::no_unique_index(parent),
+        }
+    })
+}
+
+fn named(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    said: Option<&String>,
+    columns: &[usize],
+    taken: &[String],
+) -> SqlResult<String> {
+    match said {
+        Some(name) if child.has_constraint(name) || taken.contains(name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
+            Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
+        }
+        Some(name) => Ok(name.clone()),
+        None => {
+            let mut taken = taken.to_vec();
+            taken.extend(child.checks.iter().map(|check| check.name.clone()));
+            taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
+            Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
+        }
+    }
+}
+
+/// 42804 for columns whose values are never equal.
+fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
+    let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
+    let [a, b] = [own, other].map(|column| column.column_type.pg_type);
+    let [from, to] = [a, b].map(PgType::below_domains);
+    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
+    if from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to)) {
+        return Ok(());
+    }
+    let message = format!("foreign key constraint \"{name}\" cannot be implemented");
+    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
+        "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+        own.name,
+        other.name,
+        a.sql_name(),
+        b.sql_name()
+    )))
+}
+
+/// The parents of a table's constraints learn of it.
+pub fn link(pending: &mut Pending, child: &TableDescriptor) {
+    let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
+    for parent in parents.into_iter().filter(|parent| *parent != child.id) {
+        let Some(table) = pending.catalog.by_id(parent) else { continue };
+        let mut new = next(table);
+        if !new.family.referrers.contains(&child.id) {
+            new.family.referrers.push(child.id);
+        }
+        pending.put(Arc::new(new));
+    }
+}
+
+/// A table's next descriptor.
+pub fn next(table: &TableDescriptor) -> TableDescriptor {
+    TableDescriptor { version: table.version + 1, ..table.clone() }
+}
+
+/// ALTER TABLE … ADD FOREIGN KEY. 23503 for a row that is there and has no parent, unless `unchecked`.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    child: &Table,
+    said: &ForeignKeyClause,
+    (unchecked, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
+    if unchecked && child.family.partitioned_by.is_some() {
+        let message = format!(
+            "cannot add NOT VALID foreign key on partitioned table \"{}\" referencing relation \"{}\"",
+            child.name, said.parent.name
+        );
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("This feature is not yet supported on partitioned tables."));
+    }
+    put(gateway, pending, child, key, transaction).await
+}
+
+/// Gives a partition a foreign key of its table, unless it has one like it. 23503.
+pub async fn inherit(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    (partition, table): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if partition.foreign_keys.iter().any(|own| own.validated && own.is_like((partition, table), key)) {
+        return Ok(());
+    }
+    let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
+    let name = match partition.has_constraint(&key.name) {
+        true => named(&pending.catalog, partition, None, &columns, &[])?,
+        false => key.name.clone(),
+    };
+    let id = gateway.new_ids(1).await?;
+    put(gateway, pending, partition, ForeignKeyDescriptor { id, name, columns, ..key.clone() }, transaction).await
+}
+
+async fn put(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    child: &Table,
+    key: ForeignKeyDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if key.validated {
+        validate::foreign_key((gateway, transaction), &pending.catalog, child, &key).await?;
+    }
+    let mut new = next(child);
+    if key.parent == child.id && !new.family.referrers.contains(&child.id) {
+        new.family.referrers.push(child.id);
+    }
+    new.foreign_keys.push(key);
+    link(pending, &new);
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Takes constraints of a table away; parents that have no other one of it forget the table.
+pub fn remove(pending: &mut Pending, child: u32, gone: &[u32]) {
+    let Some(table) = pending.catalog.by_id(child) else { return };
+    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    let (removed, kept) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
+    new.foreign_keys = kept;
+    let removed: Vec<ForeignKeyDescriptor> = removed;
+    let parents: BTreeSet<u32> = removed.iter().map(|key| key.parent).collect();
+    let lost = |parent: &u32| !new.foreign_keys.iter().any(|key| key.parent == *parent);
+    let lost: Vec<u32> = parents.into_iter().filter(lost).collect();
+    if lost.contains(&child) {
+        new.family.referrers.retain(|known| *known != child);
+    }
+    pending.put(Arc::new(new));
+    for parent in lost.into_iter().filter(|parent| *parent != child) {
+        let Some(table) = pending.catalog.by_id(parent) else { continue };
+        let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+        new.family.referrers.retain(|known| *known != child);
+        pending.put(Arc::new(new));
+    }
+}
+
+/// Constraints of other tables on one, with their tables; those that lean on `index` if one is said.
+pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
+    let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
+    let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));
+    keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
+}
+
+/// After each statement: a partition lists the referrers of the tables above it, and a detached table no longer does.
+pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
+    for table in BTreeSet::from_iter(changed.map(|table| table.id)).into_iter().filter_map(|id| catalog.by_id(id)) {
+        let mut referrers = Vec::new();
+        for (child, key) in catalog.upwards(table.id).flat_map(|above| catalog.keys_on(above)) {
+            catalog.key_within(key, table)?;
+            if !referrers.contains(&child.id) {
+                referrers.push(child.id);
+            }
+        }
+        if referrers != table.family.referrers {
+            let mut new = next(table);
+            new.family.referrers = referrers;
+            pending.put(Arc::new(new));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the foreign keys from and to a column anew, after the column got another type. 42804, 23503.
+pub async fn check_retyped(
+    place: (&Gateway, &DdlTransaction<'_>),
+    catalog: &CatalogSnapshot,
+    table: u32,
+    column: &str,
+) -> SqlResult<()> {
+    for table in catalog.descendants(table) {
+        let Some(at) = table.position(column) else { continue };
+        let mut keys = catalog.keys_on(table);
+        keys.retain(|(_, key)| key.parent == table.id && key.referenced.contains(&at));
+        keys.extend(table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| (table, key)));
+        for (child, key) in keys {
+            let Some(parent) = catalog.by_id(key.parent) else { continue };
+            for (own, other) in key.columns.iter().zip(&key.referenced) {
+                check_types(&key.name, (child, *own), (parent, *other))?;
+            }
+            if key.validated {
+                validate::foreign_key(place, catalog, child, key).await?;
+            }
+        }
+    }
+    Ok(())
+}

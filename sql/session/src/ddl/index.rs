@@ -1,0 +1,489 @@
+//! CREATE INDEX and UNIQUE constraints.
+//!
+//! The table is locked: against writers while an index is built, against everybody when one is dropped. Nobody reads the entries before the
+//! descriptor is committed, and without it they are garbage (`fill`). CREATE INDEX CONCURRENTLY lets writers go on, and none of
+//! them fails for it:
+//!
+//! ```text
+//!   1. the index is published, to be pruned only: writers who know it take entries of old rows away and add none, since those who do not
+//!      know it would leave these behind. Until all of the latter have ended
+//!   2. it is published to be written: every writer keeps it up. Until all who only prune it have ended
+//!   3. entries of the rows that are there are written in batches
+//!   4. it becomes public: now it is read
+//! ```
+//!
+//! If the gateway dies on the way, an index stays that is not public; DROP INDEX takes it away, and REINDEX completes it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    changes::Changes,
+    descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    journal::Version,
+    name::RelationName,
+    store,
+};
+use futures::FutureExt;
+use kv::{CommitOptions, Floor};
+use pg::ddl::{CreateIndex, IndexKey, KeyClause};
+
+use super::{Pending, constraint::DdlTransaction, fill, foreign_key, special_index, validate};
+use crate::{gateway::Gateway, table_locks::Ask};
+use table::codec::IndexCodec;
+
+/// Pause between two attempts to change the catalog.
+const PAUSE: Duration = Duration::from_millis(10);
+/// How often a change of a table's descriptor is tried against other changes of the schema.
+const CHANGE_ATTEMPTS: u32 = 200;
+
+/// A UNIQUE constraint as it was said.
+pub struct Unique {
+    /// Its name, if it has one.
+    pub name: Option<String>,
+    /// Positions of its columns.
+    pub columns: Vec<usize>,
+    /// Positions of the columns of INCLUDE.
+    pub included: Vec<usize>,
+    /// NULLS DISTINCT.
+    pub nulls_distinct: bool,
+    /// When it is checked.
+    pub deferral: Deferral,
+    /// It is a PRIMARY KEY that may be deferred.
+    pub primary: bool,
+}
+
+/// Finds the columns of a UNIQUE or PRIMARY KEY constraint. 42703, 42701 for a column that is named twice, 54011 for too many.
+pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Unique> {
+    let found = positions(&key.columns, columns, "named in key")?;
+    if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
+        let kind = if key.primary { "primary key" } else { "unique" };
+        let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    super::hint::check_index_parameters(&key.parameters)?;
+    Ok(Unique {
+        name: key.name.clone(),
+        columns: found,
+        included: included(&key.included, columns)?,
+        nulls_distinct: !key.nulls_not_distinct,
+        deferral: key.deferral,
+        primary: key.primary,
+    })
+}
+
+/// The column of a plain index's key. The operator classes of btree order as the types themselves do.
+fn plain(key: &IndexKey) -> SqlResult<String> {
+    match &key.class {
+        Some(class) if !class.name.ends_with("_ops") => {
+            let message = format!("operator class \"{}\" does not exist for access method \"btree\"", class.shown());
+            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+        }
+        _ => key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression")),
+    }
+}
+
+/// Positions of the columns of these names. `why` is the end of what 42703 says.
+fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlResult<Vec<usize>> {
+    if names.len() > MAX_KEY_COLUMNS {
+        let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
+        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    let mut found = Vec::with_capacity(names.len());
+    for name in names {
+        let at = columns.iter().position(|column| column.name == *name && !column.hidden);
+        let at = at.ok_or_else(|| {
+            let message = format!("column \"{name}\" {why} does not exist").replace("  ", " ");
+            SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+        })?;
+        super::column::indexable(&columns[at])?;
+        found.push(at);
+    }
+    Ok(found)
+}
+
+/// Positions of the columns of INCLUDE. 42703.
+fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
+    let position = |name: &String| {
+        let at = columns.iter().position(|column| column.name == *name && !column.hidden);
+        at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+    };
+    names.iter().map(position).collect()
+}
+
+/// The columns' names in one, for the name of an index.
+pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
+    let mut parts = Vec::new();
+    columns.iter().for_each(|at| push_name_part(&mut parts, &table.columns[*at].name));
+    parts.join("_")
+}
+
+/// Adds a column to the parts of a generated name. A repeated column gets a number.
+pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
+    let mut numbered = std::iter::once(column.to_owned()).chain((1..).map(|number| format!("{column}{number}")));
+    let free = numbered.find(|name| !parts.contains(name));
+    parts.extend(free);
+}
+
+/// The index of a UNIQUE constraint, public; `taken` are names that are about to be taken.
+pub fn unique_index(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    unique: Unique,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<IndexDescriptor> {
+    let named = unique
+        .name
+        .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken)));
+    let name = match named {
+        Some(name) if catalog.has_relation(&table.schema, &name) || taken.contains(&name) => {
+            return Err(store::duplicate_relation(&name));
+        }
+        Some(name) if table.has_constraint(&name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        Some(name) => name,
+        None => catalog.free_name(
+            &table.schema,
+            [&table.name, &joined(table, &[&unique.columns[..], &unique.included].concat())],
+            "key",
+            taken,
+        ),
+    };
+    let column = |at| IndexColumn { at, descending: false, nulls_first: false };
+    Ok(IndexDescriptor {
+        id,
+        name,
+        columns: unique.columns.into_iter().map(column).collect(),
+        included: unique.included,
+        unique: true,
+        nulls_distinct: unique.nulls_distinct,
+        constraint: true,
+        primary: unique.primary,
+        deferral: unique.deferral,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+/// ALTER TABLE … ADD of a constraint that is an index.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    unique: Unique,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let index = unique_index(&pending.catalog, table, unique, id, &[])?;
+    build(gateway, pending, table, index, transaction).await
+}
+
+/// CREATE INDEX; a notice when there is one.
+pub async fn create(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    create: &CreateIndex,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Option<SqlError>> {
+    if create.concurrently && !transaction.single {
+        let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    let table = pending.catalog.relation(&create.table)?.clone();
+    let tuned = create.keys.iter().find(|key| create.method == "btree" && !key.class_parameters.is_empty());
+    if let Some(class) = tuned.and_then(|key| key.class.as_ref()) {
+        return Err(SqlError::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("operator class {} has no options", class.name),
+        ));
+    }
+    if special_index::is_special(create, &table) {
+        let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
+        return match taken {
+            Some(name) if create.if_not_exists => {
+                let message = format!("relation \"{name}\" already exists, skipping");
+                Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)))
+            }
+            Some(name) => Err(store::duplicate_relation(&name)),
+            None => {
+                let id = gateway.new_ids(1).await?;
+                special_index::create(gateway, pending, &table, (create, id), transaction).await
+            }
+        };
+    }
+    let mut index = described(&pending.catalog, &table, create)?;
+    if pending.catalog.has_relation(&table.schema, &index.name) {
+        let duplicate = store::duplicate_relation(&index.name);
+        if !create.if_not_exists {
+            return Err(duplicate);
+        }
+        let message = format!("{}, skipping", duplicate.message);
+        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+    }
+    index.id = gateway.new_ids(1).await?;
+    let mut new = foreign_key::next(&table);
+    new.indexes.push(index.clone());
+    super::hint::of_new_index(&mut new, create)?;
+    if create.concurrently {
+        let push = |table: &mut TableDescriptor| {
+            table.indexes.push(index.clone());
+            table.family.annotations.clone_from(&new.family.annotations);
+        };
+        build_concurrently(gateway, &table, (index.id, &push), (create, transaction)).await?;
+    } else {
+        let codec = IndexCodec::new(&new, &index);
+        fill_in(gateway, pending, (&table, new), codec, transaction).await?;
+    }
+    Ok(None)
+}
+
+/// The index that a CREATE INDEX describes, without its id.
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<IndexDescriptor> {
+    let names = create.keys.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
+    let positions = positions(&names, &table.columns, "")?;
+    let column = |(at, key): (&usize, &IndexKey)| IndexColumn {
+        at: *at,
+        descending: key.descending,
+        nulls_first: key.nulls_first,
+    };
+    let included = included(&create.included, &table.columns)?;
+    let name = match &create.name {
+        Some(name) => name.clone(),
+        None => {
+            let all = [positions.as_slice(), &included].concat();
+            catalog.free_name(&table.schema, [&table.name, &joined(table, &all)], "idx", &[])
+        }
+    };
+    Ok(IndexDescriptor {
+        id: 0,
+        name,
+        columns: positions.iter().zip(&create.keys).map(column).collect(),
+        included,
+        unique: create.unique,
+        nulls_distinct: !create.nulls_not_distinct,
+        constraint: false,
+        primary: false,
+        deferral: Deferral::Never,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+/// Makes the index, complete, in `pending`.
+async fn build(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    index: IndexDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let mut new = (**table).clone();
+    if index.primary {
+        index.columns.iter().for_each(|column| new.columns[column.at].nullable = false);
+    }
+    new.indexes.push(index.clone());
+    new.version += 1;
+    let codec = IndexCodec::new(&new, &index);
+    fill_in(gateway, pending, (table, new), codec, transaction).await
+}
+
+/// Puts a table into `pending` that has one more index than the old one, filled.
+pub async fn fill_in(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    (table, new): (&Table, TableDescriptor),
+    codec: IndexCodec,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let (new, index) = (Arc::new(new), codec.descriptor.clone());
+    let unpublished = pending.unpublished.contains(&table.storage_id);
+    if unpublished {
+        pending.fill(table.storage_id);
+    }
+    let reader = transaction.reader(gateway, &[table], "an index").await?;
+    let entries = (table.storage_id, index.id);
+    let snapshot = transaction.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
+    let filled = transaction.guard.run(async {
+        transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
+        if let Some(older @ (_, at)) = transaction.txn.as_ref().zip(snapshot)
+            && fill::load_at((gateway, &reader), older, &new, &codec, transaction).await?
+        {
+            return validate::unique(gateway, &new, &index).await.map(|()| at);
+        }
+        let has_entries = fill::load((gateway, &reader), &new, codec, transaction).await?;
+        // The reader of a single statement began after the lock. An empty index is complete since then.
+        let at =
+            if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
+        validate::unique(gateway, &new, &index).await.map(|()| at)
+    });
+    let at = match filled.await {
+        Ok(at) => at,
+        Err(error) => {
+            gateway.collect_indexes(vec![entries]);
+            return Err(error);
+        }
+    };
+    pending.unpublished_indexes.push(entries);
+    if unpublished {
+        pending.put(new)
+    } else {
+        pending.put_indexed(new, index.id, at)
+    }
+    Ok(())
+}
+
+/// Says how far the index with this id is, of whichever kind.
+pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
+    table
+        .indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+    table
+        .special_indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+}
+
+/// Makes the index with this id, complete, while others write. `push` adds it to a descriptor.
+pub async fn build_concurrently(
+    gateway: &Arc<Gateway>,
+    table: &Table,
+    (index, push): (u32, &(dyn Fn(&mut TableDescriptor) + Sync)),
+    (create, transaction): (&CreateIndex, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let add = |table: &mut TableDescriptor| {
+        push(table);
+        set_state(table, index, false, true);
+    };
+    transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
+    let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
+    let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
+    let ask = Ask { wait: true, timeout: transaction.lock_timeout, label };
+    let filled = transaction.guard.run(async {
+        gateway.publish(version).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
+        let (written, version) = change(gateway, table.id, None, write).await?;
+        gateway.publish(version).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        // The record's schema has its database in it, and the record lacks the functions that expressions call.
+        let written =
+            TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
+        fill::beside_writers(gateway, &Arc::new(written), index, transaction).await
+    });
+    if let Err(error) = filled.await {
+        give_up(gateway, &known_by, index).await;
+        return Err(error);
+    }
+    let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
+    let (table, version) = change(gateway, table.id, None, open).await?;
+    gateway.publish(version).await?;
+    match table.stored_indexes().any(|(id, _)| id == index) {
+        true => Ok(()),
+        false => Err(SqlError::serialization("Another session dropped the index while it was built.")),
+    }
+}
+
+/// Changes a table's descriptor in a transaction of its own; the table, and the catalog version to publish. 40001 when it is not of
+/// version `expected` any more.
+pub(super) async fn change(
+    gateway: &Gateway,
+    id: u32,
+    expected: Option<u64>,
+    change: impl Fn(&mut TableDescriptor),
+) -> SqlResult<(Table, Version)> {
+    for _ in 0..CHANGE_ATTEMPTS {
+        let txn = gateway.client().begin().await?;
+        let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;
+        let table = catalog.by_id(id).filter(|table| expected.is_none_or(|version| version == table.version));
+        let table =
+            table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;
+        let mut new = (**table).clone();
+        change(&mut new);
+        new.version += 1;
+        let new = Arc::new(new);
+        let expected = BTreeMap::from([(id, table.version)]);
+        let changes = Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
+        let changed = match gateway.write_catalog(&txn, &changes, None).await {
+            Ok(version) => {
+                let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+                txn.commit(options).await.map(|_| version).map_err(SqlError::from)
+            }
+            Err(error) => Err(error),
+        };
+        match changed {
+            Ok(version) => return Ok((new, version)),
+            Err(error) if error.is_retryable() => {
+                txn.rollback();
+                gateway.config().clock.sleep(PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(SqlError::serialization("The schema is being changed by too many statements at once."))
+}
+
+/// Takes an index back that could not be filled. If that fails, it stays as one that is not public.
+async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
+    let remove = |table: &mut TableDescriptor| {
+        table.indexes.retain(|known| known.id != index);
+        table.special_indexes.retain(|known| known.id != index);
+    };
+    let removed = match change(gateway, table.id, None, remove).await {
+        Ok((_, version)) => gateway.publish(version).await,
+        Err(error) => Err(error),
+    };
+    if let Err(error) = removed {
+        tracing::warn!(table = %table.name, index, %error, "an index that could not be built stays");
+        return;
+    }
+    // Whoever writes the table now may still write its entries.
+    let (gateway_then, id, entries) = (Arc::clone(gateway), table.id, (table.storage_id, index));
+    let collect = async move {
+        let ask = Ask { wait: true, timeout: None, label: Bytes::new() };
+        while let Err(error) = gateway_then.writers_ended(id, None, &ask).await {
+            tracing::warn!(index, %error, "it is not known yet whether entries of a dropped index are still written");
+            gateway_then.config().clock.sleep(PAUSE).await;
+        }
+        gateway_then.collect_indexes(vec![entries]);
+    };
+    gateway.config().spawn.spawn(collect.boxed());
+}
+
+/// PostgreSQL's words for a duplicate found while an index is built.
+pub fn not_created(error: SqlError) -> SqlError {
+    if error.sqlstate != SqlState::UNIQUE_VIOLATION {
+        return error;
+    }
+    let name = error.object.constraint.clone().unwrap_or_default();
+    let detail = error.detail.clone().unwrap_or_default().replace(" already exists.", " is duplicated.");
+    let (schema, table) = (error.object.schema.clone(), error.object.table.clone());
+    SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
+        .with_detail(detail)
+        .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())
+        .with_constraint(&name)
+}
+
+/// The table and place of an index; `None` when there is none of that name.
+pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Option<u32>)> {
+    let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
+    let index = table.indexes.iter().find(|index| index.name == name.name);
+    Some((Arc::clone(table), index.map(|index| index.id)))
+}
+
+/// Takes an index away.
+pub fn remove(pending: &mut Pending, table: &Table, index: u32) {
+    let mut new = (**table).clone();
+    new.indexes.retain(|known| known.id != index);
+    new.version += 1;
+    pending.discard_index((table.storage_id, index));
+    pending.put(Arc::new(new));
+}

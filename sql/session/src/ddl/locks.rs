@@ -1,0 +1,285 @@
+//! Which tables a change of the schema locks, and how: as PostgreSQL does. PURE.
+//!
+//! Names that mean nothing lock nothing: the statement itself says so, or skips them.
+
+use catalog::{
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::Closure,
+    descriptor::TEMPORARY, name::RelationName, table_locks::Mode,
+};
+use pg::{
+    ObjectKind,
+    ddl::{
+        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, TableTarget,
+    },
+};
+
+use super::{alter, alter_table, drop::Request, family};
+
+/// Ids of tables and sequences, and how they are locked, in the order of the statement.
+pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut locks = Locks { catalog, found: Vec::new() };
+    match statement {
+        Ddl::CreateTable(create) => locks.create_table(create),
+        Ddl::CreateIndex(create) => {
+            let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
+            locks.named(&create.table, mode);
+        }
+        Ddl::Truncate(truncate) => {
+            truncate.tables.iter().for_each(|target| locks.truncate(target, truncate.cascade));
+            for sequence in catalog.sequences().filter(|_| truncate.restart_identity) {
+                if sequence.owner.is_some_and(|owner| locks.found.contains(&(owner.table, Mode::AccessExclusive))) {
+                    locks.sequence(sequence, Mode::AccessExclusive);
+                }
+            }
+        }
+        Ddl::AlterTable(alter) => locks.alter(alter),
+        Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
+        Ddl::CreateSequence(_) | Ddl::DropCollation { .. } => {}
+    }
+    locks.found
+}
+
+/// The table of a statement that may copy rows while others write them: one ALTER COLUMN TYPE of a table without heirs.
+///
+/// The copy finds rows again by their keys, so a key column may only be cast. A NOT VALID check would refuse old rows that change.
+pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
+    let Ddl::AlterTable(alter) = statement else { return None };
+    let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
+    let table = alter_table::table(catalog, alter)?;
+    let is_cast =
+        using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
+    let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
+    // A catch-up computes constraints and index keys without the session.
+    let is_checked =
+        table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
+    (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
+}
+
+/// The locks of a DROP: on each table that goes or changes.
+pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut locks = Locks { catalog, found: Vec::new() };
+    locks.dropped(request);
+    locks.found
+}
+
+/// The same of a statement about other objects. A trigger comes between two writers of its table.
+pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    if let Some(alter) = super::stored_type::AlterStoredType::of(sql) {
+        return alter.locks(catalog);
+    }
+    let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
+    if let Some(view) = parsed.altered_relation().and_then(|(schema, name)| catalog.view(schema.as_deref(), &name)) {
+        let is_owner = Securable::object(view).is_some_and(|found| catalog.check_owner(&found).is_ok());
+        return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
+    }
+    let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    // The statement itself refuses a user without the privilege.
+    let is_allowed = |table: &&Table| {
+        let object = Securable::table(table);
+        catalog.check_owner(&object).or_else(|_| catalog.check(&object, acl::TRIGGER)).is_ok()
+    };
+    let members = table.filter(is_allowed).into_iter().flat_map(|table| catalog.with_partitions(table.id));
+    members.map(|member| (member.id, Mode::ShareRowExclusive)).collect()
+}
+
+struct Locks<'a> {
+    catalog: &'a CatalogSnapshot,
+    found: Vec<(u32, Mode)>,
+}
+
+impl<'a> Locks<'a> {
+    fn add(&mut self, table: u32, mode: Mode) {
+        if !self.found.contains(&(table, mode)) {
+            self.found.push((table, mode));
+        }
+    }
+
+    /// A table and its partitions.
+    fn whole(&mut self, table: u32, mode: Mode) {
+        self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
+    fn named(&mut self, name: &RelationName, mode: Mode) -> Option<&'a Table> {
+        let table = self.catalog.relation(name).ok()?;
+        self.whole(table.id, mode);
+        Some(table)
+    }
+
+    /// No other session uses a temporary sequence.
+    fn sequence(&mut self, sequence: &Sequence, mode: Mode) {
+        if !sequence.schema.starts_with(TEMPORARY) {
+            self.add(sequence.id, mode);
+        }
+    }
+
+    fn named_sequence(&mut self, name: &RelationName, mode: Mode) {
+        if let Ok(sequence) = self.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
+            self.sequence(sequence, mode);
+        }
+    }
+
+    /// A table that gets or loses an heir.
+    fn parent(&mut self, table: &TableDescriptor) {
+        self.add(table.id, Mode::AccessExclusive);
+        self.around_parent(table);
+    }
+
+    /// The default partition changes with a new heir, and the tables that the parent references get a referrer.
+    fn around_parent(&mut self, table: &TableDescriptor) {
+        self.defaults(table);
+        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
+    }
+
+    /// The default partition of a table, with all below it.
+    fn defaults(&mut self, table: &TableDescriptor) {
+        let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
+        children
+            .filter(|child| family::is_default(child))
+            .for_each(|default| self.below(default.id, Mode::AccessExclusive));
+    }
+
+    /// A table, its partitions, and those that inherit from it.
+    fn below(&mut self, table: u32, mode: Mode) {
+        self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
+    fn create_table(&mut self, create: &CreateTable) {
+        for parent in &create.parents {
+            self.catalog.relation(parent).into_iter().for_each(|parent| self.parent(parent));
+        }
+        self.referenced(&create.constraints);
+    }
+
+    /// The tables that new foreign keys reference.
+    fn referenced(&mut self, constraints: &[Constraint]) {
+        for key in constraints.iter().filter_map(Constraint::foreign_key) {
+            self.named(&key.parent, Mode::ShareRowExclusive);
+        }
+    }
+
+    /// The named tables come first, so that two statements lock them in the order of their texts.
+    fn dropped(&mut self, request: &Request) {
+        let catalog = self.catalog;
+        let Ok(closure) = Closure::of(catalog, &request.named) else { return };
+        for address in request.named.iter().copied().chain(closure.addresses().rev()) {
+            let Some(entity) = catalog.entity(address) else { continue };
+            entity.table().into_iter().for_each(|table| self.add(table.id, Mode::AccessExclusive));
+            match entity {
+                Entity::Table(table) => {
+                    for parent in table.family.parents.iter().filter_map(|id| catalog.by_id(*id)) {
+                        self.add(parent.id, Mode::AccessExclusive);
+                        self.defaults(parent);
+                    }
+                }
+                // Foreign keys name the columns of their parent by position.
+                Entity::Column(table, _) => self.children(table),
+                Entity::Constraint(table, name) => {
+                    let keys = table.foreign_keys.iter().filter(|key| key.name == name);
+                    keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
+                }
+                Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
+                Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
+                Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
+                    object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn children(&mut self, table: &TableDescriptor) {
+        table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
+    }
+
+    fn truncate(&mut self, target: &TableTarget, cascade: bool) {
+        let Ok(table) = self.catalog.relation(&target.name) else { return };
+        let mut reached = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
+        reached.iter().for_each(|member| self.add(member.id, Mode::AccessExclusive));
+        let mut at = 0;
+        while let Some(table) = reached.get(at).copied().filter(|_| cascade) {
+            at += 1;
+            for child in table.family.referrers.iter().filter_map(|id| self.catalog.by_id(*id)) {
+                if !reached.iter().any(|known| known.id == child.id) {
+                    reached.push(child);
+                    self.add(child.id, Mode::AccessExclusive);
+                }
+            }
+        }
+    }
+
+    fn alter(&mut self, alter: &AlterTable) {
+        let Some(table) = alter_table::table(self.catalog, alter) else {
+            return self.named_sequence(&alter.name, Mode::AccessExclusive);
+        };
+        // The strongest mode comes first: two statements that upgrade their locks would deadlock.
+        let mode = |action| alter_mode(action, table.name != alter.name.name);
+        alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
+        let of_heirs = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
+        of_heirs.into_iter().for_each(|mode| self.below(table.id, mode));
+        for action in &alter.actions {
+            self.referenced(action.constraints());
+            // A primary key moves columns, and foreign keys name the columns of their parent by position.
+            if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
+                self.children(table);
+            }
+            match action {
+                AlterAction::ValidateConstraint(name) => {
+                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
+                    key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
+                }
+                AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
+                    alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
+                }
+                AlterAction::AttachIndex(_) => {}
+                AlterAction::AlterColumn(name, change) => {
+                    let mode = match change {
+                        ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
+                        ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
+                        _ => continue,
+                    };
+                    let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
+                    if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
+                        self.sequence(sequence, mode);
+                    }
+                }
+                AlterAction::Attach(partition, _) => {
+                    self.around_parent(table);
+                    self.named(partition, Mode::AccessExclusive);
+                    let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
+                    Vec::from_iter(referrers.copied())
+                        .into_iter()
+                        .for_each(|child| self.add(child, Mode::ShareRowExclusive));
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
+                    self.named(partition, Mode::ShareUpdateExclusive);
+                    table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
+                    self.named(partition, Mode::AccessExclusive);
+                    self.defaults(table);
+                }
+                _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
+                    self.parent(table);
+                    self.below(other.id, Mode::AccessExclusive);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// How a subcommand locks its table. `of_index`: the statement names an index of that table.
+fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
+    Some(match action {
+        AlterAction::AttachIndex(_) => return None,
+        _ if of_index => Mode::ShareUpdateExclusive,
+        AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
+        | AlterAction::Attach(..)
+        | AlterAction::Hint(_)
+        | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
+        AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
+            Mode::ShareRowExclusive
+        }
+        _ => Mode::AccessExclusive,
+    })
+}

@@ -1,0 +1,301 @@
+//! Changes of the schema.
+//!
+//! ```text
+//!   statement ──▶ Pending: a private catalog, and what the commit will write to the system tables
+//!   COMMIT    ──▶ one kv transaction: descriptors + catalog version + the session's other writes
+//!             ──▶ PD publishes the version; every gateway acknowledges it, or its lease runs out
+//!             ──▶ storage ids nobody reads any more are deleted
+//! ```
+//!
+//! What a statement changes it locks first, as PostgreSQL does (`locks`, [`crate::table_locks`]): transactions that use the table have ended,
+//! and those to come wait until the change is published, or is not made.
+//!
+//! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a storage id that no published
+//! descriptor names yet: its rows are committed in batches, and become visible when the descriptor is.
+//!
+//! ROLLBACK TO takes up what had been changed at the savepoint, and gives up the table locks since (`restore`).
+
+pub mod action;
+pub mod alter;
+pub mod alter_table;
+pub mod authorize;
+pub mod borders;
+pub mod check;
+pub mod collation;
+pub mod column;
+pub mod comment;
+pub mod constraint;
+pub mod create_table;
+pub mod database;
+pub mod default;
+pub mod definition;
+mod detach;
+pub mod domain;
+pub mod drop;
+mod expressions;
+pub mod extension;
+pub mod family;
+pub mod fill;
+pub mod foreign_key;
+pub mod grant;
+pub mod heirs;
+pub mod hint;
+pub mod index;
+mod inherited_constraints;
+pub mod locks;
+pub mod materialized;
+pub mod membership;
+pub mod object;
+pub mod owner;
+pub mod policy;
+pub mod primary_key;
+pub mod reindex;
+pub mod restore;
+pub mod rewrite;
+pub mod role;
+mod schema;
+pub mod sequence;
+pub mod special_index;
+pub mod stored_type;
+pub mod template;
+pub mod truncate;
+pub mod type_name;
+pub mod validate;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, Object, Roles, Sequence, Table,
+    access::Securable,
+    changes::Changes,
+    learned,
+    protection::{Protection, ProtectionChange, ProtectionKey},
+};
+use proto::Timestamp;
+
+/// What a transaction has changed of the schema.
+#[derive(Clone, Debug)]
+pub struct Pending {
+    /// The version of the catalog it started from.
+    pub base_version: u64,
+    /// The catalog as the transaction sees it.
+    pub catalog: Arc<CatalogSnapshot>,
+    /// The search path and the settings of the running statement, by which its expressions are bound.
+    pub facts: Arc<pg::Facts>,
+    /// What the commit writes.
+    pub changes: Changes,
+    /// Storage ids that only this transaction knows.
+    pub unpublished: Vec<u32>,
+    /// Storage ids that only this transaction knew and has done with. They are no change of the catalog: nobody else reads
+    /// them, and a note that they are garbage was written when they were filled.
+    pub discarded: Vec<u32>,
+    /// Indexes, by storage and index id, that only this transaction knows, of tables that others know: their entries are there.
+    pub unpublished_indexes: Vec<(u32, u32)>,
+    /// Those of them that it has done with. A note that they are garbage was written when they were filled.
+    pub discarded_indexes: Vec<(u32, u32)>,
+    /// By table and index id: from when on the new indexes of tables that others know are complete.
+    indexed: BTreeMap<(u32, u32), Timestamp>,
+    /// How often each of the storage ids that only this transaction knows has been written to.
+    fills: BTreeMap<u32, u64>,
+    created: Vec<u32>,
+    created_sequences: Vec<u32>,
+    created_objects: Vec<u32>,
+}
+
+impl Pending {
+    /// Nothing changed yet.
+    pub fn new(base: &CatalogSnapshot) -> Self {
+        let mut catalog = base.clone();
+        catalog.private = true;
+        Pending {
+            base_version: base.version,
+            catalog: Arc::new(catalog),
+            facts: Arc::default(),
+            changes: Changes::default(),
+            unpublished: Vec::new(),
+            discarded: Vec::new(),
+            unpublished_indexes: Vec::new(),
+            discarded_indexes: Vec::new(),
+            indexed: BTreeMap::new(),
+            fills: BTreeMap::new(),
+            created: Vec::new(),
+            created_sequences: Vec::new(),
+            created_objects: Vec::new(),
+        }
+    }
+    /// Others have changed tables that this transaction has not locked.
+    pub fn rebase(&mut self, base: &CatalogSnapshot) {
+        if base.version == self.base_version {
+            return;
+        }
+        self.changes.rebase_roles(base);
+        let mut catalog = self.changes.applied_to(base);
+        catalog.private = true;
+        self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
+        (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
+    }
+    /// Takes over the writes that a statement's functions have recorded in the transaction's own copy.
+    pub fn keep_fills_of(&mut self, other: &Pending) {
+        for (storage_id, count) in &other.fills {
+            let own = self.fills.entry(*storage_id).or_default();
+            *own = (*own).max(*count);
+        }
+    }
+
+    /// A new table.
+    pub fn create(&mut self, table: Table) {
+        self.created.push(table.id);
+        self.unpublished.push(table.storage_id);
+        self.put(table);
+    }
+    /// A table's new descriptor.
+    pub fn put(&mut self, table: Table) {
+        self.expect(table.id);
+        Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
+        self.changes.put.retain(|known| known.id != table.id);
+        self.changes.put.push(table);
+    }
+    /// The tables that are new or changed since an earlier catalog of the transaction.
+    pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
+        let now = self.changes.put.iter().filter_map(|table| self.catalog.by_id(table.id));
+        now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
+    }
+
+    /// A table's rows are elsewhere from now on: the old ones are garbage.
+    pub fn replace_storage(&mut self, old: u32, table: Table) {
+        self.discard(old);
+        self.unpublished.push(table.storage_id);
+        self.put(table);
+    }
+    /// A table that others know has a new index, whose entries are there at `at` and later.
+    pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
+        let id = (table.id, index);
+        self.put(table);
+        self.indexed.insert(id, at);
+        Arc::make_mut(&mut self.catalog).index_from(id, at);
+    }
+    /// An index is gone, by storage and index id: its entries are garbage.
+    pub fn discard_index(&mut self, index: (u32, u32)) {
+        match self.unpublished_indexes.iter().position(|known| *known == index) {
+            Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
+            None => self.changes.dropped_indexes.push(index),
+        }
+    }
+    /// A table is gone.
+    pub fn drop(&mut self, table: &Table) {
+        self.expect(table.id);
+        Arc::make_mut(&mut self.catalog).remove(table.id);
+        self.changes.put.retain(|known| known.id != table.id);
+        if !self.created.contains(&table.id) {
+            self.changes.dropped.push(Arc::clone(table));
+        }
+        self.discard(table.storage_id);
+        for sequence in self.owned_sequences(table.id) {
+            self.drop_sequence(&sequence);
+        }
+        self.drop_parts(table.id);
+    }
+
+    /// Drops the triggers, rules and comments of a table or a sequence.
+    fn drop_parts(&mut self, relation: u32) {
+        let parts = self.catalog.users_of(relation).filter(|object| object.goes_with(relation));
+        Vec::from_iter(parts.map(|object| object.id)).into_iter().for_each(|object| self.drop_object(object));
+    }
+
+    /// A new sequence.
+    pub fn create_sequence(&mut self, sequence: Sequence) {
+        self.created_sequences.push(sequence.id);
+        Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
+        self.changes.put_sequences.push(sequence);
+    }
+    /// A sequence's new descriptor.
+    pub fn put_sequence(&mut self, old: &Sequence, new: Sequence) {
+        if old.value_id != new.value_id {
+            self.changes.ended_values.push(old.value_id);
+        }
+        Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&new));
+        self.changes.put_sequences.retain(|known| known.id != new.id);
+        self.changes.put_sequences.push(new);
+    }
+    /// A sequence is gone.
+    pub fn drop_sequence(&mut self, sequence: &Sequence) {
+        Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
+        self.changes.put_sequences.retain(|known| known.id != sequence.id);
+        self.changes.ended_values.push(sequence.value_id);
+        self.drop_parts(sequence.id);
+        if !self.created_sequences.contains(&sequence.id) {
+            self.changes.dropped_sequences.push(sequence.id);
+        }
+    }
+    /// A new object, or one with a new descriptor.
+    pub fn put_object(&mut self, object: Object) {
+        self.put_objects([object]);
+    }
+    /// The same of objects that name each other.
+    pub fn put_objects(&mut self, objects: impl IntoIterator<Item = Object>) {
+        for object in objects {
+            match self.catalog.object(object.id) {
+                None => self.created_objects.push(object.id),
+                Some(_) if self.created_objects.contains(&object.id) => {}
+                Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
+            }
+            self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
+            self.changes.put_objects.retain(|known| known.id != object.id);
+            self.changes.put_objects.push(Arc::clone(&object));
+            Arc::make_mut(&mut self.catalog).put_object(object);
+        }
+        learned::learn(&self.catalog);
+    }
+    /// An object is gone.
+    pub fn drop_object(&mut self, id: u32) {
+        if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
+            return;
+        }
+        self.changes.put_objects.retain(|known| known.id != id);
+        if !self.created_objects.contains(&id) {
+            self.changes.dropped_objects.push(id);
+        }
+    }
+    /// Roles have changed.
+    pub fn put_roles(&mut self, mut roles: Roles) {
+        if self.changes.roles.is_none() {
+            self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
+            roles.version += 1;
+        }
+        let roles = Arc::new(roles);
+        Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
+        self.changes.roles = Some(roles);
+    }
+    /// An object's new protection. The initial protection needs no record.
+    pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
+        protection.columns.retain(|_, acl| !acl.items.is_empty());
+        let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
+        self.put_protection(self.catalog.protection_key(object), record);
+    }
+    fn put_protection(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
+        let before = self.catalog.protections().get(&key).cloned();
+        if before != after {
+            Arc::make_mut(&mut self.catalog).put_protection(key, after.clone());
+            self.changes.protections.entry(key).or_insert(ProtectionChange { before, after: None }).after = after;
+        }
+    }
+    /// The sequences that columns of a table own.
+    pub fn owned_sequences(&self, table: u32) -> Vec<Sequence> {
+        let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
+        self.catalog.sequences().filter(owned).cloned().collect()
+    }
+    /// A table is changed for the first time.
+    fn expect(&mut self, table: u32) {
+        if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table)) {
+            self.changes.expected.entry(table).or_insert(known.version);
+        }
+    }
+    fn discard(&mut self, storage_id: u32) {
+        if self.unpublished.contains(&storage_id) {
+            self.unpublished.retain(|known| *known != storage_id);
+            self.discarded.push(storage_id);
+        } else {
+            self.changes.garbage.push(storage_id);
+        }
+    }
+}

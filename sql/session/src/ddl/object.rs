@@ -1,0 +1,327 @@
+//! Statements about views, types, functions, triggers, schemas and comments: the crate `pg` runs them on what is there, and what they have
+//! made and changed is kept as statements. [`super::drop`] has DROP.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    descriptor::{PUBLIC_SCHEMA, TEMPORARY},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    names,
+};
+use pg::{Defined, ObjectKind, binding::BoundObject};
+
+use super::{Pending, authorize, comment, expressions::Dependents, extension};
+use crate::gateway::Gateway;
+use table::write::special_indexes;
+
+/// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
+pub(super) fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
+    let names = match parsed.stands_alone() {
+        true => names::for_definition(parsed.text(), catalog)?,
+        false => names::for_change(parsed, catalog)?,
+    };
+    with_temporary(names, facts)
+}
+
+fn with_temporary(names: Arc<pg::Names>, facts: &pg::Facts) -> SqlResult<pg::Names> {
+    let mut names = Arc::unwrap_or_clone(names);
+    for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
+        names.add_schema(temporary)?;
+    }
+    Ok(names)
+}
+
+/// The one statement of a text. 42601.
+pub(super) fn parsed(sql: &str) -> SqlResult<pg::Parsed> {
+    let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
+    parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
+}
+
+/// Runs one in `pending`; its notices. Errors are PostgreSQL's.
+pub async fn define(
+    gateway: &Gateway,
+    pending: &mut Pending,
+    sql: &str,
+    facts: &pg::Facts,
+) -> SqlResult<Vec<SqlError>> {
+    let is_schema =
+        |name: &str| pending.catalog.has_schema(name) && !pending.catalog.has_relation(&facts.database, name);
+    let local = pg::qualifiers::without_database(sql, &facts.database, is_schema);
+    let parsed = parsed(local.as_deref().unwrap_or(sql))?;
+    if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
+        return extension::run(gateway, pending, statement, facts).await;
+    }
+    let id = gateway.new_ids(1).await?;
+    if let Some((commented, text)) = parsed.comment()
+        && let Some(found) = comment::find(&pending.catalog, &commented)?
+    {
+        return comment::put(pending, id, found, text).map(|()| Vec::new());
+    }
+    let mut names = names_for(&parsed, facts, &pending.catalog)?;
+    let before = names.clone();
+    let defined = names.define(&parsed, id, facts).map_err(|error| SqlError::located(error, sql))?;
+    if !defined.dropped.is_empty() {
+        return Err(SqlError::unsupported("CASCADE in ALTER"));
+    }
+    // The text does not say the name of a range's multirange. Another type may have that name.
+    for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
+        let said = format!("{} {}", parsed.text(), pg::quoted(other));
+        with_temporary(names::for_definition(&said, &pending.catalog)?, facts)?.define(&parsed, id, facts)?;
+    }
+    authorize::definition(&pending.catalog, &defined, (id, &names))?;
+    if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
+        return super::schema::rename(pending, &schema, &name).map(|()| Vec::new());
+    }
+    match defined.made.clone() {
+        Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
+        // What a new object changes of others comes again with it: a rule's view, a type whose array gives its name away.
+        Some(made) => {
+            let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
+            let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
+            pending.put_object(new);
+            bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
+        }
+        None => change_objects(pending, &defined.changed, (&parsed, facts), [&before, &names])?,
+    }
+    check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
+    Ok(defined.notices.into_iter().map(notice).filter(|notice| !notice.message.is_empty()).collect())
+}
+
+/// Fails for an object that can't be made again. It would be in the way of every statement that names it.
+fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
+    ids.filter_map(|id| catalog.object(id)).try_for_each(|known| names::about(known.id, catalog).map(drop))
+}
+
+/// `public` is a schema that every database has, once more.
+fn restore_public(pending: &mut Pending) {
+    let gone: Vec<u32> = pending.catalog.objects().filter(|object| object.is_gone()).map(|gone| gone.id).collect();
+    gone.into_iter().for_each(|gone| pending.drop_object(gone));
+}
+
+/// An object with one more statement, which has led from the first names to the second ones.
+fn with_statement(
+    object: ObjectDescriptor,
+    (text, facts): (&str, &pg::Facts),
+    names: [&pg::Names; 2],
+) -> SqlResult<(Object, Option<BoundObject>)> {
+    if object.is_bindable() {
+        let bound = object.bind(Some((text, facts)), names)?;
+        return Ok((Arc::new(object.with_bound(&bound)), Some(bound)));
+    }
+    let now = names[1].object(object.id).ok_or_else(|| SqlError::internal("a changed object has gone"))?;
+    let statements = match object.kind {
+        ObjectKind::Operator => names[1].operators_of(object.id)?,
+        _ => [&object.statements[..], &[text.to_owned()]].concat(),
+    };
+    let remade = Arc::unwrap_or_clone(object.remade(now, statements));
+    Ok((Arc::new(ObjectDescriptor { version: object.version, ..remade }), None))
+}
+
+/// Keeps what a statement has changed of objects. What names them follows.
+fn change_objects(
+    pending: &mut Pending,
+    changed: &[u32],
+    (parsed, facts): (&pg::Parsed, &pg::Facts),
+    names: [&pg::Names; 2],
+) -> SqlResult<()> {
+    let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
+    for old in changed.iter().filter(|id| names[1].object(**id).is_some()).filter_map(|id| catalog.object(*id)) {
+        let mut next = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
+        if parsed.replaces() {
+            (next.statements, next.path) = (Vec::new(), facts.schemas.clone());
+        }
+        let (new, bound) = with_statement(next, (parsed.text(), facts), names)?;
+        objects.push(new);
+        bindings.extend(bound.map(|bound| (old.id, bound)));
+    }
+    let mut trial = CatalogSnapshot::clone(&catalog);
+    objects.iter().for_each(|new| trial.put_object(Arc::clone(new)));
+    check_apart(&trial, changed)?;
+    let has_new_names = |id: &u32| {
+        parsed.renames()
+            || names[0].attributes(*id) != names[1].attributes(*id)
+            || names[0].columns_of_view(*id) != names[1].columns_of_view(*id)
+    };
+    let mut dependents =
+        Dependents::of(&catalog, names::with_users(changed.iter().copied().filter(has_new_names), &catalog));
+    dependents.objects.retain(|id| !changed.contains(id));
+    dependents.follow(pending, objects, names)?;
+    bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
+}
+
+/// The schema that a statement has renamed, and its new name.
+fn renamed_schema(catalog: &CatalogSnapshot, defined: &Defined, names: &pg::Names) -> Option<(Object, String)> {
+    let schemas =
+        defined.changed.iter().filter_map(|id| catalog.object(*id)).filter(|old| old.kind == ObjectKind::Schema);
+    schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
+}
+
+/// What is made of itself could not be made again. 42P16 for a type, 0A000 for anything else.
+pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
+    for object in changed.iter().filter_map(|id| catalog.object(*id)) {
+        let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
+        while let Some(id) = next.pop() {
+            if id == object.id {
+                let name = &object.name;
+                return Err(match object.kind {
+                    ObjectKind::Type => {
+                        let message = format!("composite type {name} cannot be made a member of itself");
+                        SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
+                    }
+                    _ => SqlError::unsupported(format!("{name}, which is made of itself,")),
+                });
+            }
+            if seen.insert(id) {
+                next.extend(catalog.object(id).into_iter().flat_map(|used| &used.objects));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn notice(error: pg::Error) -> SqlError {
+    let severity = if error.is_notice() { Severity::Notice } else { Severity::Warning };
+    let (detail, hint) = (error.detail().map(ToOwned::to_owned), error.hint().map(ToOwned::to_owned));
+    let said = SqlError::from(error);
+    let mut notice = SqlError::notice(severity, said.sqlstate, said.message.clone());
+    if let Some(detail) = detail {
+        notice = notice.with_detail(detail);
+    }
+    match hint {
+        Some(hint) => notice.with_hint(hint),
+        None => notice,
+    }
+}
+
+/// Fails if a table or an object cannot be made again after a statement. Later statements would all fail on it.
+pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
+    let (catalog, changes) = (&pending.catalog, &pending.changes);
+    let renamed = changes
+        .put_sequences
+        .iter()
+        .filter(|new| before.sequence(new.id).is_some_and(|old| (&old.schema, &old.name) != (&new.schema, &new.name)));
+    let mut changed = BTreeSet::from_iter(renamed.map(|sequence| sequence.id));
+    changed.extend(
+        changes
+            .put_objects
+            .iter()
+            .filter(|new| before.object(new.id).is_some_and(|old| old != *new))
+            .map(|object| object.id),
+    );
+    let is_other =
+        |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
+    for table in pending.tables_since(before).filter(is_other) {
+        changed.insert(table.id);
+        special_indexes::of(table).iter().try_for_each(|index| index.check())?;
+        if table.columns.iter().any(|column| column.generated.is_some())
+            || table.family.callable.has_session_expression()
+            || !table.family.callable.is_empty()
+        {
+            names::of_table(table, catalog)?;
+        }
+    }
+    let says_more =
+        |new: &&Table| before.by_id(new.id).is_some_and(|old| new.expressions().count() > old.expressions().count());
+    for table in pending.tables_since(before).filter(says_more) {
+        if !table.family.callable.is_empty() {
+            names::around(table, catalog)?;
+        }
+    }
+    // The second round finds the views of a function that returns a changed table's rows.
+    for _ in 0..2 {
+        let users = changed.iter().flat_map(|id| catalog.users_of(*id));
+        changed.extend(Vec::from_iter(users.map(|object| object.id)));
+    }
+    let objects: Vec<&Object> =
+        changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
+    if objects.is_empty() || names::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
+        return Ok(());
+    }
+    objects.into_iter().try_for_each(|object| {
+        names::about(object.id, catalog).map(drop).map_err(|error| {
+            SqlError::unsupported(format!("such a change of what {} is made of", object.name))
+                .with_detail(error.message.clone())
+                .with_hint("Drop the object, and create it again afterwards.")
+        })
+    })
+}
+
+/// A table's expressions, and the objects that are made of it, follow it after a change of its names or columns. What was written as `*` means the columns that there
+/// were.
+pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
+    let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
+    let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
+    let altered = alteration(before, &now);
+    if (&now.schema, &now.name) == (&before.schema, &before.name)
+        && columns(&now) == columns(before)
+        && altered.constraints.is_empty()
+    {
+        return Ok(());
+    }
+    let mut earlier = CatalogSnapshot::clone(&pending.catalog);
+    earlier.put(Arc::clone(before));
+    let mut dependents = Dependents::of(&earlier, [before.id]);
+    dependents.tables.extend(before.expressions().next().map(|_| before.id));
+    if now.columns.len() > before.columns.len() {
+        dependents.tables.clear();
+    }
+    if dependents.objects.is_empty() && dependents.tables.is_empty() {
+        return Ok(());
+    }
+    let was = names::with_dependents(before.id, &earlier)?;
+    dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
+}
+
+/// How the names of a table have changed.
+fn alteration(before: &Table, now: &Table) -> pg::Altered {
+    let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
+    let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
+    let indexes = before
+        .indexes
+        .iter()
+        .filter(|old| old.constraint)
+        .filter_map(|old| Some((old.name.clone(), now.indexes.iter().find(|new| new.id == old.id)?.name.clone())));
+    let constraints = indexes.chain(before.primary_key.clone().zip(now.primary_key.clone()));
+    pg::Altered {
+        table: before.id,
+        name: (now.schema.clone(), now.name.clone()),
+        columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
+        added: added.map(|(_, new)| new.name.clone()).collect(),
+        constraints: constraints.filter(|(old, new)| old != new).collect(),
+    }
+}
+
+/// Takes the columns that `tables` have lost out of the alias lists of the objects that read those tables.
+pub fn follow_dropped_columns(before: &CatalogSnapshot, pending: &mut Pending, tables: BTreeSet<u32>) -> SqlResult<()> {
+    let now = Arc::clone(&pending.catalog);
+    for old in Dependents::of(&now, tables.iter().copied()).objects.into_iter().filter_map(|id| now.object(id)) {
+        let was = names::about(old.id, before)?;
+        let mut is = pg::Names::clone(&was);
+        for id in old.tables.iter().filter(|id| tables.contains(*id)) {
+            if let Some((wide, narrow)) = before.by_id(*id).zip(now.by_id(*id)) {
+                is = is.altered(&alteration(wide, narrow))?;
+            }
+        }
+        let new = old.with_bound(&old.bind(None, [&*was, &is])?);
+        if new.statements != old.statements {
+            pending.put_object(Arc::new(ObjectDescriptor { version: old.version + 1, ..new }));
+        }
+    }
+    check_same_columns(before, &pending.catalog, tables)
+}
+
+/// 0A000 when a view reads other columns since its tables have lost some. A list of aliases names columns by their places.
+fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
+    let views = tables.iter().flat_map(|id| now.users_of(*id));
+    let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));
+    let ids = Vec::from_iter(views.map(|view| view.id));
+    let [old, new] = [before, now].map(|catalog| catalog::dependency::of(catalog, ids.iter().copied()));
+    let Some(lost) = old.iter().find(|row| !new.contains(row)) else { return Ok(()) };
+    let name = match before.entity(lost.dependent) {
+        Some(catalog::Entity::Object(view)) => view.name.clone(),
+        _ => before.described(lost.dependent),
+    };
+    Err(SqlError::unsupported(format!("a change of the columns that a list of aliases in {name} counts"))
+        .with_hint("Drop the view, and create it again afterwards."))
+}

@@ -1,0 +1,309 @@
+//! A table's rows in another form: they are copied, changed one by one, to where a new descriptor keeps them.
+//!
+//! The copy is committed in batches under a storage id that nobody knows; the commit of the schema change swaps the
+//! descriptor, and without one the new storage id is garbage. Indexes are filled with their rows.
+//!
+//! Usually the table is locked first. A single ALTER COLUMN TYPE has a [`LateLock`] instead, and others go on reading and writing:
+//!
+//! ```text
+//!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    Fence, Sequence, Table, TableDescriptor,
+    annotation::{Topic, WHOLE},
+    error::{SqlError, SqlResult, SqlState},
+    garbage,
+    planted::Planted,
+    store,
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
+use kv::{ScanOptions, Txn};
+use table::{
+    codec::TableCodec,
+    expression::{Check, Expression, SharedEvaluator},
+    write::{BulkWriter, Certainty, Target, WriteOptions, target::Change},
+};
+
+use super::{Pending, constraint::DdlTransaction, index::not_created};
+use crate::{
+    backend::Backend,
+    gateway::Gateway,
+    table_locks::{Ask, TableLocks},
+};
+
+/// Changed keys of one catch-up, which are held in memory.
+const MAX_CHANGED: usize = 2_000_000;
+/// Rows of one transaction of a catch-up.
+const CATCH_UP_ROWS: usize = 1000;
+/// Catch-ups before the lock at most. Writers may be as fast as the catch-up.
+const MAX_ROUNDS: usize = 4;
+/// Values of a sequence that are drawn at a time.
+const DRAWN: u64 = 1000;
+
+/// Where a column of the new row comes from.
+pub enum Source {
+    /// A column of the old row.
+    Column(usize),
+    /// A function of a column of the old row.
+    Mapped(usize, Mapping),
+    /// An expression over the old row.
+    Computed(Arc<Expression>),
+    /// The next value of a sequence.
+    Drawn(Sequence),
+    /// A new row id.
+    RowId,
+}
+
+/// Makes a new value of an old value.
+pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
+
+/// What becomes of the rows of a table.
+pub struct Rewrite {
+    /// The table as it will be; its storage id is given to it here.
+    pub new: TableDescriptor,
+    /// Of its columns.
+    pub sources: Vec<Source>,
+    /// Constraints that the new rows have to keep, which the old ones may not have kept.
+    pub checks: Vec<Check>,
+    /// What is being done, for 0A000.
+    pub what: &'static str,
+}
+
+/// The ACCESS EXCLUSIVE lock that a statement takes when its copy is nearly complete.
+pub struct LateLock {
+    pub(crate) tables: Arc<TableLocks>,
+    pub(crate) fence: Arc<Fence>,
+    pub(crate) txn: Txn,
+    pub(crate) ask: Ask,
+}
+
+impl LateLock {
+    async fn take(&self, gateway: &Gateway, table: u32) -> SqlResult<()> {
+        let wanted = (table, Mode::AccessExclusive);
+        self.fence.wants(Some(wanted));
+        self.tables.take((&self.txn, gateway.client().begin().await?), &self.fence, wanted, &self.ask).await?;
+        Ok(())
+    }
+}
+
+/// Copies the rows of `old` and puts the new table into `pending`. 23502, 23505 and 23514 for rows that don't fit.
+pub async fn rewrite(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    old: &Table,
+    mut rewrite: Rewrite,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let reader = transaction.reader(gateway, &[old], rewrite.what).await?;
+    let storage_id = gateway.new_ids(1).await?;
+    rewrite.new.storage_id = storage_id;
+    rewrite.new.annotate(Topic::LastRewrite, WHOLE, Some(storage_id.to_string()));
+    transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
+    let mut copier =
+        Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
+    let copied = async {
+        copier.copy(&reader).await?;
+        if let Some(lock) = &transaction.late_lock {
+            copier.follow(reader, lock).await?;
+        }
+        for index in &copier.target.table.indexes {
+            super::validate::unique(gateway, &copier.target.table, index).await?;
+        }
+        Ok(())
+    };
+    let copied = transaction.guard.run(Box::pin(copied)).await;
+    transaction.late_lock.iter().for_each(|lock| lock.fence.wants(None));
+    match copied {
+        Ok(()) => {
+            pending.replace_storage(old.storage_id, copier.target.table);
+            Ok(())
+        }
+        Err(error) => {
+            gateway.collect(vec![storage_id]);
+            Err(error)
+        }
+    }
+}
+
+/// Copies one table to the storage id of its new descriptor.
+pub(super) struct Copier<'a> {
+    gateway: &'a Gateway,
+    backend: &'a Backend,
+    old: &'a TableDescriptor,
+    from: TableCodec,
+    target: Target,
+    sources: Vec<Source>,
+    settings: FormatSettings,
+    evaluator: SharedEvaluator<'a>,
+    /// For each source, the values of its sequence that are not used yet, the next one last.
+    drawn: Vec<Vec<i64>>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(
+        (gateway, backend): (&'a Gateway, &'a Backend),
+        old: &'a TableDescriptor,
+        rewrite: Rewrite,
+        settings: FormatSettings,
+        evaluator: SharedEvaluator<'a>,
+    ) -> Self {
+        let Rewrite { mut new, sources, checks, .. } = rewrite;
+        // Every row has all of its columns now.
+        new.columns.iter_mut().for_each(|column| column.missing = None);
+        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
+        let drawn = vec![Vec::new(); sources.len()];
+        Copier { gateway, backend, old, from, target, sources, settings, evaluator, drawn }
+    }
+
+    /// Copies all rows of a snapshot.
+    pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
+        let client = self.gateway.client();
+        let mut writer = BulkWriter::new(client.clone(), self.target.clone(), &self.gateway.config().spill);
+        let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            if !page.rows.is_empty() {
+                self.note().await?;
+            }
+            for (key, value) in &page.rows {
+                let made = self.converted(key, value).await?;
+                writer.push(&made, &self.evaluator).await.map_err(not_created)?;
+            }
+            self.backend.progresses(page.rows.len(), 0);
+        }
+        for (source, left) in self.sources.iter().zip(&self.drawn) {
+            // Nobody else knows a sequence that comes with its column: what was drawn and not used is not lost.
+            if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
+                && !sequence.published
+            {
+                store::set_value(client, sequence, *next, false).await?;
+            }
+        }
+        writer.finish().await.map_err(not_created)
+    }
+
+    /// Has the new storage id deleted if this gateway dies. Must precede the first write.
+    async fn note(&self) -> SqlResult<()> {
+        let filled = garbage::Garbage::Storage(self.target.table.storage_id);
+        self.gateway.note_garbage(filled).await
+    }
+
+    /// Brings the copy of the snapshot `copied` up to date, and locks the table on the way.
+    async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
+        self.note().await?;
+        for _ in 0..MAX_ROUNDS {
+            if self.catch_up(&mut copied).await? < CATCH_UP_ROWS {
+                break;
+            }
+        }
+        lock.take(self.gateway, self.old.id).await?;
+        if !self.gateway.plant().has(Planted::SkipLastCatchUp) {
+            self.catch_up(&mut copied).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the copy from the snapshot `copied` to a new one. Returns how many keys have changed.
+    async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
+        let client = self.gateway.client();
+        let (now, mut keys) = (client.begin().await?, Vec::new());
+        let mut scan = now.changed_since(copied, self.old.rows()).await?;
+        while let Some(page) = scan.next_page().await? {
+            keys.extend(page.rows.into_iter().map(|(key, _)| key));
+            if keys.len() > MAX_CHANGED {
+                let message = format!("too many rows of \"{}\" changed while the table was copied", self.old.name);
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                    .with_hint("In a transaction block the statement locks the table first."));
+            }
+        }
+        // All old rows go before any new row comes, because rows may have traded unique values.
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
+            let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+            let (txn, mut gone) = (client.begin().await?, Vec::new());
+            for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
+                let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
+                gone.push(Change {
+                    old_key: key.clone(),
+                    old: Vec::new(),
+                    row: self.target.codec.decode(key, &value)?,
+                });
+            }
+            self.target.delete(&txn, &gone, self.options(Certainty::AtCommit)).await?;
+            commit(&txn).await?;
+        }
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let mut rows = Vec::new();
+            for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
+                if let Some(value) = value {
+                    rows.push(self.converted(key, &value).await?);
+                }
+            }
+            let txn = client.begin().await?;
+            self.target.insert(&txn, &rows, self.options(Certainty::Read)).await.map_err(not_created)?;
+            commit(&txn).await?;
+        }
+        *copied = now;
+        Ok(keys.len())
+    }
+
+    fn options<'b>(&'b self, certainty: Certainty<'b>) -> WriteOptions<'b> {
+        WriteOptions { certainty, settings: &self.settings, plant: self.gateway.plant() }
+    }
+
+    /// The key of an old row's copy. The new key must depend on the old key alone.
+    fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
+        let row = self.from.decode_key(old_key)?;
+        let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));
+        self.target.codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
+    }
+
+    fn computed(&self, source: &Source, row: &[Datum]) -> SqlResult<Datum> {
+        match source {
+            Source::Column(at) => Ok(row[*at].clone()),
+            Source::Mapped(at, map) => map(&row[*at]),
+            Source::Computed(expression) => expression.eval(row, &self.evaluator),
+            Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
+        }
+    }
+
+    /// The new form of a stored row.
+    async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+        for (at, source) in self.sources.iter().enumerate() {
+            made.push(match source {
+                Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
+                Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
+                source => self.computed(source, &row)?,
+            });
+        }
+        Ok(made)
+    }
+}
+
+/// A lost answer leaves the copy in doubt, and not the statement: that is 40001.
+async fn commit(txn: &Txn) -> SqlResult<()> {
+    store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
+        error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
+            SqlError::serialization(error.message.clone())
+        }
+        error => error,
+    })
+}
+
+async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
+    if drawn.is_empty() {
+        *drawn = store::reserve(client, sequence, DRAWN).await?.values().collect();
+        drawn.reverse();
+    }
+    let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
+    Ok(match sequence.pg_type {
+        catalog::types::PgType::Int2 => Datum::Int2(value as i16),
+        catalog::types::PgType::Int4 => Datum::Int4(value as i32),
+        _ => Datum::Int8(value),
+    })
+}

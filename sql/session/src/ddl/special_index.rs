@@ -1,0 +1,253 @@
+//! Indexes over expressions, over some of a table's rows, and of other kinds than btree.
+//!
+//! | index | entries |
+//! | --- | --- |
+//! | btree, hash, brin | the values of the keys |
+//! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
+//! | any other; one that is not unique and calls a user's function | none: it stands in the catalog, and a notice says so |
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    descriptor::{Entries, KeyOrder, SpecialIndex, SpecialKey},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::{RelationName, quoted},
+    system::functions::order_words,
+};
+use pg::{
+    ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter},
+    extensions::IndexMethod,
+};
+
+use super::{Pending, constraint::DdlTransaction, index};
+use crate::gateway::Gateway;
+use table::codec::IndexCodec;
+use table::expression::Expression;
+
+/// The statement makes such an index.
+pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
+    let is_plain = |name: &str| {
+        let of = table.position(name).map(|at| table.columns[at].column_type);
+        of.is_none_or(|of| !of.is_opaque() || create.unique || pg::types::is_of_extension(of.pg_type.oid()))
+    };
+    create.predicate.is_some()
+        || create.method != "btree"
+        || !create.keys.iter().all(|key| key.column().is_some_and(is_plain))
+}
+
+/// 42704 for one that neither PostgreSQL nor an installed extension has.
+fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
+    let method = create.method.clone();
+    let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
+    if let Some(added) = installed.flat_map(|known| known.methods).find(|known| known.name == method) {
+        check_classes(added, create)?;
+    } else if !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
+        let message = format!("access method \"{method}\" does not exist");
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    }
+    if create.unique && method != "btree" {
+        let message = format!("access method \"{method}\" does not support unique indexes");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(method)
+}
+
+/// 42704 for an operator class that an extension's access method does not have.
+fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
+    for key in &create.keys {
+        let problem = match &key.class {
+            Some(class) if !method.classes.contains(&class.name.as_str()) => {
+                format!("operator class \"{}\" does not exist", class.name)
+            }
+            None if !method.has_default => "the data type has no default operator class".to_owned(),
+            _ => continue,
+        };
+        let message = format!("{problem} for access method \"{}\"", method.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    }
+    Ok(())
+}
+
+/// A list of parameters behind `prefix`, as PostgreSQL shows it. An empty list has no text.
+fn parameters(prefix: &str, list: &[Parameter]) -> String {
+    let shown = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
+        word if quoted(word) == word => format!("{}={word}", quoted(name)),
+        other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
+    };
+    if list.is_empty() {
+        String::new()
+    } else {
+        format!("{prefix} ({})", Vec::from_iter(list.iter().map(shown)).join(", "))
+    }
+}
+
+/// The type of an index's `part`, which is "expression" or "predicate". 42P17 unless its functions are IMMUTABLE.
+fn immutable_type(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    text: &str,
+    part: &str,
+) -> SqlResult<catalog::types::ColumnType> {
+    match Expression::described(text, table, catalog)? {
+        (column_type, false) => Ok(column_type),
+        (_, true) => {
+            Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")))
+        }
+    }
+}
+
+/// Checks the indexes of a table after a column has got another type, and gives their keys the types that they have now.
+pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
+    let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
+    catalog.put(bare.clone().into());
+    for index in &mut table.special_indexes {
+        index.predicate.as_deref().map(|text| immutable_type(&catalog, &bare, text, "predicate")).transpose()?;
+        for key in &mut index.keys {
+            key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
+        }
+    }
+    Ok(())
+}
+
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<SpecialIndex> {
+    let method = access_method(catalog, create)?;
+    let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
+    let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+    for key in &create.keys {
+        let (text, label) = match key.column() {
+            Some(name) => {
+                if table.position(name).is_none_or(|at| table.columns[at].hidden) {
+                    return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
+                }
+                index::push_name_part(&mut parts, name);
+                (quoted(name), quoted(name))
+            }
+            None => {
+                let text = key.expr.text.clone();
+                let own = pg::column_name(&text).unwrap_or_else(|| "expr".to_owned());
+                index::push_name_part(&mut parts, &own);
+                let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
+                (text, label)
+            }
+        };
+        let column_type = immutable(&text, "expression")?;
+        if column_type.pg_type.oid() == pg::oid::RECORD {
+            let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
+            return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
+        shown.push(format!("{label}{class}{order}"));
+        // The message about a duplicate shows the values of its key, which a sort key does not give back.
+        let order = KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key: !create.unique };
+        keys.push(SpecialKey { expr: text, column_type, order });
+    }
+    create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
+    create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
+    let predicate = create.predicate.clone();
+    predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
+    let name = match &create.name {
+        Some(name) => name.clone(),
+        None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
+    };
+    let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
+    // Later schema changes read the definition again.
+    pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
+    let nulls_distinct = !create.nulls_not_distinct;
+    let (unique, entries) = (create.unique, if create.unique { Entries::Values } else { entries(&method, &keys) });
+    Ok(SpecialIndex {
+        id: 0,
+        name,
+        unique,
+        nulls_distinct,
+        keys,
+        predicate,
+        definition,
+        entries,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+fn entries(method: &str, keys: &[SpecialKey]) -> Entries {
+    let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
+    match method {
+        "gin" | "gist" if types.any(pg::terms::has) => Entries::Terms,
+        "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => Entries::Values,
+        _ => Entries::None,
+    }
+}
+
+/// The statement as `pg_get_indexdef` shows it.
+fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys]: [&str; 3]) -> String {
+    let unique = if create.unique { "UNIQUE " } else { "" };
+    let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
+    let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
+    let included = Vec::from_iter(create.included.iter().map(|name| quoted(name)));
+    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
+    let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
+    let options = format!("{included}{nulls}{}", parameters(" WITH", &create.parameters));
+    format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
+}
+
+/// The name of an operator class behind a space: one that an extension has made with its schema.
+fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> String {
+    let Some(name) = &key.class else { return String::new() };
+    let known = catalog.operator_class(method, name).map(|class| RelationName::qualified(&class.schema, &class.name));
+    format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
+}
+
+/// Makes the index in `pending`; a notice for one that nothing reads.
+pub async fn create(
+    gateway: &Arc<Gateway>,
+    pending: &mut Pending,
+    table: &Table,
+    (create, id): (&CreateIndex, u32),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Option<SqlError>> {
+    let mut bound = create.clone();
+    let keys = bound.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+    for text in keys.chain(&mut bound.predicate) {
+        *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
+        super::authorize::index_expression(&pending.catalog, table, text)?;
+    }
+    let create = &bound;
+    let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
+    let calling = Arc::new(pending.catalog.saying(table, &special.definition));
+    let codec = IndexCodec::special(&calling, &special);
+    // Such a function may read tables, which would make the entries wrong.
+    if !special.unique && (codec.definition().is_none() || codec.calls_users()) {
+        special.entries = Entries::None;
+    }
+    let mut new = super::foreign_key::next(&calling);
+    new.special_indexes.push(special.clone());
+    if special.entries != Entries::None {
+        match create.concurrently {
+            true => {
+                index::build_concurrently(
+                    gateway,
+                    &calling,
+                    (id, &|table| table.special_indexes.push(special.clone())),
+                    (create, transaction),
+                )
+                .await?
+            }
+            false => index::fill_in(gateway, pending, (table, new), codec, transaction).await?,
+        }
+        return Ok(None);
+    }
+    pending.put(Arc::new(new));
+    let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", special.name);
+    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+}
+
+/// Takes a special index away. Its entries are garbage.
+pub fn remove(pending: &mut Pending, table: &Table, name: &str) {
+    let mut new = super::foreign_key::next(table);
+    for index in
+        new.special_indexes.extract_if(.., |index| index.name == name).filter(|index| index.entries != Entries::None)
+    {
+        pending.discard_index((table.storage_id, index.id));
+    }
+    pending.put(Arc::new(new));
+}

@@ -1,0 +1,185 @@
+//! ALTER TYPE of a type whose values are in rows: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE.
+//!
+//! Rows hold PostgreSQL's binary form, which has labels and all attributes. So the tables with such values are rewritten.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::BufMut;
+use catalog::{
+    CatalogSnapshot, Object, Table,
+    access::Securable,
+    error::{SqlError, SqlResult},
+    names,
+    table_locks::Mode,
+    types::Datum,
+};
+use pg::{ObjectKind, oids::object_of};
+
+use super::{
+    Pending, domain,
+    family::Place,
+    foreign_key,
+    rewrite::{Rewrite, Source, rewrite},
+};
+
+/// Such a statement.
+#[derive(Clone, Debug)]
+pub struct AlterStoredType {
+    type_name: String,
+    /// The old and the new label of RENAME VALUE.
+    label: Option<[String; 2]>,
+}
+
+/// What happens to each value of the type.
+#[derive(Clone)]
+enum Change {
+    Label([String; 2]),
+    /// For each new attribute its type, and its place among the old attributes.
+    Attributes(Vec<(u32, Option<usize>)>),
+}
+
+impl AlterStoredType {
+    /// `None` for another statement.
+    pub fn of(sql: &str) -> Option<Self> {
+        let (type_name, label) = pg::parse(sql).ok()?.pop()?.altered_type()?;
+        Some(AlterStoredType { type_name, label })
+    }
+
+    /// The types with the statement's name that the user may alter.
+    fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
+        let is_own = |known: &&Object| Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok());
+        catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)
+    }
+
+    /// The tables that the statement may rewrite.
+    pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+        let columns = self.types(catalog).flat_map(|known| domain::columns(catalog, known.id));
+        columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).collect()
+    }
+
+    /// Rewrites the tables after the type has changed. 0A000 for values within ranges, and for attributes in the keys of partitions.
+    pub async fn follow(&self, place: Place<'_>, pending: &mut Pending, before: &CatalogSnapshot) -> SqlResult<()> {
+        let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
+            return Ok(());
+        };
+        let change = match &self.label {
+            Some(label) => Change::Label(label.clone()),
+            None => {
+                let [old, new] = [before, &pending.catalog].map(|catalog| names::about(changed.id, catalog));
+                let (old, new) = (old?.attributes(changed.id), new?.attributes(changed.id));
+                if old == new {
+                    return Ok(());
+                }
+                Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
+            }
+        };
+        // A constant of the type may have lost its meaning.
+        for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
+            for (kind, text) in foreign_key::next(table).texts_mut() {
+                pending.catalog.bind(table, (kind, text), &pg::Facts::without_path())?;
+            }
+        }
+        let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
+        let catalog = Arc::clone(&pending.catalog);
+        domain::columns(&catalog, changed.id)
+            .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
+        let values = Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) };
+        for (table, columns) in tables.into_values() {
+            rewrite(place.gateway, pending, table, values.rewritten(table, &columns)?, place.transaction).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Changes the values of one type, wherever they are nested.
+#[derive(Clone)]
+struct Values {
+    type_id: u32,
+    change: Change,
+    catalog: Arc<CatalogSnapshot>,
+}
+
+impl Values {
+    fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
+        let (new, mut sources) =
+            (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
+        let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
+        for at in columns {
+            let column = &new.columns[*at];
+            let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
+            if matches!(self.change, Change::Attributes(_)) && table.read_by(bound).contains(at) {
+                return Err(SqlError::unsupported(format!(
+                    "this change of the partition key \"{}.{}\"",
+                    table.name, column.name
+                )));
+            }
+            let mapped = move |value: &Datum| match value {
+                Datum::Other(bytes) => Ok(Datum::Other(this.value(oid, bytes)?.into())),
+                other => Ok(other.clone()),
+            };
+            sources[*at] = Source::Mapped(*at, Arc::new(mapped));
+        }
+        Ok(Rewrite { new, sources, checks: Vec::new(), what: "ALTER TYPE" })
+    }
+
+    /// The new binary form of a value of any type.
+    fn value(&self, oid: u32, bytes: &[u8]) -> SqlResult<Vec<u8>> {
+        if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
+            return Ok(bytes.to_vec());
+        }
+        let (oid, mut rest, mut out) = (pg::types::below_domains(oid, -1).0, bytes, Vec::new());
+        let is_changed = object_of(oid) == Some(self.type_id);
+        match (pg::types::row(oid).map(|row| row.kind), &self.change) {
+            // Dimensions, a flag and the type of the elements; two numbers for each dimension; the elements.
+            _ if pg::types::is_array(oid) => {
+                let (dimensions, _, element) = (number(&mut rest)?, number(&mut rest)?, number(&mut rest)?);
+                (0..2 * dimensions).try_for_each(|_| number(&mut rest).map(drop))?;
+                out.extend(&bytes[..bytes.len() - rest.len()]);
+                while !rest.is_empty() {
+                    out.extend(self.field(element, &mut rest)?);
+                }
+            }
+            // The number of fields; each field behind its type.
+            (Some(b'c'), change) => {
+                let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
+                let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
+                if let (Change::Attributes(attributes), true) = (change, is_changed) {
+                    let kept = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
+                    fields = attributes
+                        .iter()
+                        .map(|(oid, at)| kept(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
+                        .collect();
+                }
+                out.put_u32(fields.len() as u32);
+                fields.into_iter().for_each(|(oid, field)| out.extend([&oid.to_be_bytes()[..], &field].concat()));
+            }
+            (Some(b'e'), Change::Label([old, new])) => {
+                out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })
+            }
+            _ => return Err(SqlError::unsupported("this change of a type within a range")),
+        }
+        Ok(out)
+    }
+
+    /// Takes a value that stands behind its length, and gives the new one in the same form.
+    fn field(&self, oid: u32, rest: &mut &[u8]) -> SqlResult<Vec<u8>> {
+        Ok(match number(rest)? {
+            NULL => NULL.to_be_bytes().into(),
+            length => {
+                let value = self.value(oid, rest.split_off(..length as usize).ok_or_else(cut_short)?)?;
+                [&(value.len() as u32).to_be_bytes()[..], &value].concat()
+            }
+        })
+    }
+}
+
+/// The length of NULL.
+const NULL: u32 = u32::MAX;
+
+fn number(rest: &mut &[u8]) -> SqlResult<u32> {
+    rest.split_off(..4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes).ok_or_else(cut_short)
+}
+
+fn cut_short() -> SqlError {
+    SqlError::internal("a stored value is cut short")
+}

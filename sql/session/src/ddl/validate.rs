@@ -1,0 +1,101 @@
+//! Whether the rows that are there keep a constraint that comes. `txn` sees them ([`super::constraint::DdlTransaction::reader`]).
+
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,
+    types::Datum,
+};
+use kv::{ScanOptions, Txn};
+
+use super::{constraint::DdlTransaction, index::not_created};
+use crate::gateway::Gateway;
+use table::{
+    codec::TableCodec,
+    constraint::{
+        foreign::{orphan, orphans},
+        unique::all_distinct,
+    },
+    expression::{Check, SharedEvaluator},
+    write::target::{contains_null, violated_by_some_row},
+};
+
+/// 23503 for a row without its parent.
+pub async fn foreign_key(
+    place: (&Gateway, &DdlTransaction<'_>),
+    catalog: &CatalogSnapshot,
+    child: &Table,
+    key: &ForeignKeyDescriptor,
+) -> SqlResult<()> {
+    let Some(parent) = catalog.by_id(key.parent) else { return Ok(()) };
+    first_orphan(place, catalog, (child, parent), key)
+        .await?
+        .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
+}
+
+/// The key's values in a row without its parent. All tables are read at one snapshot.
+pub async fn first_orphan(
+    (gateway, transaction): (&Gateway, &DdlTransaction<'_>),
+    catalog: &CatalogSnapshot,
+    (child, parent): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+) -> SqlResult<Option<Vec<Datum>>> {
+    let holders = catalog.holders(key)?;
+    let read = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
+    let (txn, codec) = (transaction.reader(gateway, &read, "a FOREIGN KEY constraint").await?, TableCodec::new(child));
+    let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
+    while let Some(page) = transaction.guard.run(async { Ok(scan.next_page().await?) }).await? {
+        let rows = page.rows.iter().map(|(key, value)| codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
+        if let Some(values) = orphans(|_| &txn, catalog, (child, parent), key, &rows).await?.into_iter().next() {
+            return Ok(Some(values));
+        }
+    }
+    Ok(None)
+}
+
+/// 23505 for a value that several rows have, when entries do not say so by themselves; 23502 for a NULL in a primary key. The index is
+/// complete, and nobody writes.
+pub async fn unique(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
+    if !index.is_deferrable() {
+        return Ok(());
+    }
+    let txn = gateway.client().begin().await?;
+    all_distinct(&txn, table, index).await.map_err(not_created)
+}
+
+/// 23514 for a row of which a CHECK is false.
+pub async fn check(txn: &Txn, table: &Table, check: &Check, evaluator: SharedEvaluator<'_>) -> SqlResult<()> {
+    let codec = TableCodec::new(table);
+    let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            if !check.holds(&codec.decode(&key, &value)?, &evaluator)? {
+                return Err(violated_by_some_row(table, &check.name));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// 23502 for a row with a NULL in a column.
+pub async fn not_null(txn: &Txn, table: &Table, at: usize) -> SqlResult<()> {
+    let codec = TableCodec::new(table);
+    let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            if codec.decode(&key, &value)?[at].is_null() {
+                return Err(contains_null(table, at));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// 23502 when there is a row: it would have a NULL in the column that comes.
+pub async fn no_rows(txn: &Txn, table: &TableDescriptor, at: usize) -> SqlResult<()> {
+    let mut scan = txn.scan(ScanOptions { range: table.rows(), limit: 1, ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        if !page.rows.is_empty() {
+            return Err(contains_null(table, at));
+        }
+    }
+    Ok(())
+}

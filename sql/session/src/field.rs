@@ -1,0 +1,37 @@
+//! The description of a result's column.
+
+use catalog::types::{ColumnType, Format, PgType};
+
+/// A column of a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Field {
+    /// Its name.
+    pub name: String,
+    /// The table it is a plain column of; 0 otherwise.
+    pub table_oid: u32,
+    /// The column's number in that table, from 1; 0 otherwise.
+    pub column_id: i16,
+    /// Type and modifier.
+    pub column_type: ColumnType,
+    /// How the portal wants it; text where no portal is bound yet.
+    pub format: Format,
+}
+
+impl Field {
+    /// A column that belongs to no table.
+    pub fn computed(name: impl Into<String>, column_type: impl Into<ColumnType>) -> Self {
+        Field { name: name.into(), table_oid: 0, column_id: 0, column_type: column_type.into(), format: Format::Text }
+    }
+    /// PostgreSQL's oid and modifier of the type that clients see: the one below a domain.
+    pub fn wire_type(&self) -> (u32, i32) {
+        let (oid, type_mod) = (self.column_type.pg_type.oid(), self.column_type.type_mod);
+        match self.column_type.pg_type {
+            PgType::Other(_) => pg::types::below_domains(oid, type_mod),
+            _ => (oid, type_mod),
+        }
+    }
+    /// `pg_type.typlen` of that type.
+    pub fn type_len(&self) -> i16 {
+        PgType::from_oid(self.wire_type().0).unwrap_or(PgType::Unknown).row().len
+    }
+}

@@ -1,0 +1,401 @@
+//! The SQL side of a node: what its sessions share.
+
+mod garbage;
+mod seen_catalogs;
+pub(crate) mod split;
+mod upgrade;
+mod writers;
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Database, LeasedCatalog,
+    changes::Changes,
+    error::{SqlError, SqlResult, SqlState},
+    ids::Ids,
+    journal::Version,
+    planted::Plant,
+    role::MONITOR,
+    store,
+    table_locks::{Modes, SessionId, record::Holder},
+};
+use futures::FutureExt;
+use proto::{
+    KeyRange, keyspace,
+    wire::{CallBackRequest, GatewayRequest, GatewayResponse, SignalRequest, TableUse, gateway_request::Body},
+};
+use table::write::RowIds;
+use table::{counters::Counters, statistics::Statistics};
+
+use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};
+use crate::{
+    advisory::Advisory,
+    backend::{Backend, Backends},
+    config::{GatewayConfig, Startup},
+    login::{self, Applicant, Proof},
+    notify::Channels,
+    plan::StatementPlanner,
+    sequence::{Pools, Sequences},
+    statement_statistics::Statements,
+};
+
+/// How long a DDL tries to have its catalog version published before it tells the client so.
+const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
+/// Pause between attempts to publish.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
+/// How long a call back of a table waits at most for the end of uses: the caller has to hear of it before it takes this node for dead.
+const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
+
+/// The SQL side of a node.
+pub struct Gateway {
+    config: GatewayConfig,
+    catalog: OnceLock<Arc<LeasedCatalog>>,
+    planner: StatementPlanner,
+    seen_catalogs: SeenCatalogs,
+    /// Reserves of ids: for objects, and for rows without a key.
+    ids: (Ids, RowIds),
+    garbage: parking_lot::Mutex<GarbageQueue>,
+    pools: Arc<Pools>,
+    statistics: Arc<Statistics>,
+    counters: (Arc<Counters>, Statements),
+    backends: Arc<Backends>,
+    channels: Arc<Channels>,
+    id: OnceLock<u64>,
+    started_us: u64,
+    trusting: AtomicBool,
+    plant: Plant,
+}
+
+impl Gateway {
+    /// A gateway that has not started yet.
+    pub fn new(config: GatewayConfig) -> Arc<Self> {
+        Self::with_plant(config, Plant::default())
+    }
+
+    /// A gateway with a bug, for tests of the tests.
+    pub fn with_plant(config: GatewayConfig, plant: Plant) -> Arc<Self> {
+        let row_ids = RowIds::new(Arc::clone(&config.pd));
+        let pools = Arc::new(Pools::new(config.client.clone()));
+        let channels = Channels::new(config.clone());
+        let started_us = config.clock.wall_us();
+        let counters = Arc::<Counters>::default();
+        Arc::new(Gateway {
+            statistics: Arc::new(Statistics::new(
+                config.client.clone(),
+                Arc::clone(&config.clock),
+                config.background.clone(),
+                Arc::clone(&counters),
+            )),
+            counters: (counters, Statements::default()),
+            config,
+            catalog: OnceLock::new(),
+            planner: StatementPlanner::default(),
+            seen_catalogs: SeenCatalogs::default(),
+            ids: (Ids::default(), row_ids),
+            garbage: Default::default(),
+            pools,
+            backends: Arc::default(),
+            channels,
+            id: OnceLock::new(),
+            started_us,
+            trusting: AtomicBool::new(false),
+            plant,
+        })
+    }
+
+    /// Makes or loads the system catalog and starts to keep its lease. Call before [`Gateway::connect`]; after an error it may be
+    /// called again.
+    pub async fn start(self: &Arc<Self>) -> SqlResult<()> {
+        let id = self.config.pd.alloc_ids(1).await?;
+        store::bootstrap(&self.config.client).await?;
+        let GatewayConfig { client, pd, clock, .. } = self.config.clone();
+        let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.plant).await?);
+        if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
+            return Err(SqlError::internal("the gateway was started twice"));
+        }
+        let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
+        self.config.spawn.spawn(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+        self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
+        self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
+        let gateway = Arc::downgrade(self);
+        self.config.spawn.spawn(async move { garbage::sweep(gateway).await }.boxed());
+        Ok(())
+    }
+
+    /// When it was made, in microseconds since 1970 by its own clock.
+    pub fn started_us(&self) -> u64 {
+        self.started_us
+    }
+
+    /// The id under which the gateway holds its catalog lease; 0 before the start.
+    pub fn id(&self) -> u64 {
+        self.id.get().copied().unwrap_or(0)
+    }
+
+    /// From now on the default login rule of this node is `trust`, until a role has a password.
+    pub fn trust_until_password(&self) {
+        self.trusting.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_trusting(&self) -> bool {
+        self.trusting.load(Ordering::Relaxed)
+    }
+
+    /// No role has a password, and the login rules are the default ones.
+    pub fn awaits_first_password(&self) -> bool {
+        let current = self.catalog.get().map(|catalog| catalog.current());
+        current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
+    }
+
+    /// Whether a role may log in and has the privileges of `pg_monitor`, by the last catalog that this node has seen.
+    pub fn may_monitor(&self, user: &str) -> bool {
+        let Some(catalog) = self.catalog.get().map(|catalog| catalog.current()) else { return false };
+        login::admit(catalog.roles(), user).is_ok_and(|role| catalog.acts_as(role.oid, MONITOR))
+    }
+
+    /// The time since PD last renewed the catalog lease, about a second at most while all is well. `None` without a lease.
+    pub fn lease_age(&self) -> Option<Duration> {
+        self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
+    }
+
+    /// What a client has to show. 28000 when the login rules refuse the client, 57P03 when this node does not know the current roles.
+    pub async fn proof(&self, applicant: &Applicant<'_>) -> SqlResult<Proof> {
+        let catalog = self.catalog.get().ok_or_else(starting_up)?;
+        let refused = |error: SqlError| {
+            let message = "the database system is not accepting connections";
+            SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
+        };
+        catalog.held().await.map_err(refused)?;
+        let proof = login::proof(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
+        catalog.check().map_err(refused)?;
+        proof
+    }
+
+    /// 57P03 before the start.
+    pub(crate) fn leased_catalog(&self) -> SqlResult<&Arc<LeasedCatalog>> {
+        self.catalog.get().ok_or_else(starting_up)
+    }
+
+    pub(crate) fn backends(&self) -> &Backends {
+        &self.backends
+    }
+
+    /// How many sessions there are.
+    pub fn sessions(&self) -> usize {
+        self.backends.len()
+    }
+
+    /// Whether another session has begun a statement within the last 20 ms.
+    pub(crate) fn is_busy_beside(&self, own: &Backend) -> bool {
+        let since_us = self.now_us().saturating_sub(20_000);
+        self.backends.count(|other| other.pid != own.pid && other.has_begun_since(since_us)) > 0
+    }
+
+    /// Ends every session with 57P01.
+    pub fn terminate_all(&self) {
+        self.backends.terminate_all();
+    }
+
+    /// A CancelRequest, for a session of this node or of another one. A wrong secret is not told apart from a wrong process id.
+    pub async fn cancel(&self, pid: u32, secret: Bytes) {
+        let signal = SignalRequest { pid, terminate: false, secret };
+        // Without a secret it would be taken for a session's.
+        if signal.secret.is_empty() || self.backends.signal(&signal) {
+            return;
+        }
+        if let Err(error) = self.config.client.signal(signal).await {
+            tracing::warn!(pid, %error, "a cancel request was not passed on");
+        }
+    }
+
+    pub(crate) fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
+        let store = self.config.client.local_store().map_or(0, |store| store.0);
+        let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
+        let advisory = |pid| Advisory::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, self.plant);
+        self.backends.enter(store, startup, sequences, self.now_us(), advisory)
+    }
+
+    pub(crate) fn leave(&self, backend: &Backend) {
+        self.backends.leave(backend.pid);
+        self.channels.unlisten(backend.pid, None);
+    }
+
+    pub(crate) fn seen_catalogs(&self) -> &SeenCatalogs {
+        &self.seen_catalogs
+    }
+
+    /// The sessions that listen.
+    pub(crate) fn channels(&self) -> &Arc<Channels> {
+        &self.channels
+    }
+
+    /// Microseconds since 1970 UTC, for people.
+    pub(crate) fn now_us(&self) -> u64 {
+        self.config.clock.wall_us()
+    }
+
+    /// How often a statement was planned; stays flat while known statements run.
+    pub fn planner_runs(&self) -> u64 {
+        self.planner.runs()
+    }
+
+    /// All keys of a table, `name` or `schema.name`; 42P01 when there is none, 57P03 before the start.
+    pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
+        let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
+        let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
+        let snapshot = catalog.current();
+        let table = snapshot.resolve(schema, table)?;
+        Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))
+    }
+
+    /// What the transactions of this gateway's sessions use of tables.
+    pub(crate) fn uses(&self) -> Vec<TableUse> {
+        self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
+    }
+    pub(crate) fn plant(&self) -> Plant {
+        self.plant
+    }
+    /// What it was made with.
+    pub fn config(&self) -> &GatewayConfig {
+        &self.config
+    }
+    pub(crate) fn client(&self) -> &kv::Client {
+        &self.config.client
+    }
+    pub(crate) fn planner(&self) -> &StatementPlanner {
+        &self.planner
+    }
+    pub(crate) fn statistics(&self) -> &Arc<Statistics> {
+        &self.statistics
+    }
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
+        &self.counters.0
+    }
+    pub(crate) fn statements(&self) -> &Statements {
+        &self.counters.1
+    }
+    /// The garbage that this gateway answers for.
+    pub(crate) fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
+        self.garbage.lock()
+    }
+    pub(crate) fn row_ids(&self) -> &RowIds {
+        &self.ids.1
+    }
+
+    /// The newest catalog of all databases that this gateway knows.
+    pub(crate) fn known_catalog(&self) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
+    }
+
+    /// The same of one database.
+    pub(crate) fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
+    }
+
+    /// The first of `count` consecutive ids for tables and other objects.
+    pub(crate) async fn new_ids(&self, count: u32) -> SqlResult<u32> {
+        self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
+    }
+
+    /// Writes changes of the catalog in `txn`. Returns the version to publish after the commit, which ends a session's `locks` of tables.
+    pub(crate) async fn write_catalog(
+        &self,
+        txn: &kv::Txn,
+        changes: &Changes,
+        locks: Option<(SessionId, Vec<u32>)>,
+    ) -> SqlResult<Version> {
+        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
+    }
+
+    /// Has PD publish a committed catalog version and waits until every live gateway works with it, this one included. An error
+    /// says that it was not confirmed in time.
+    pub(crate) async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
+        let clock = &self.config.clock;
+        let deadline = clock.now() + PUBLISH_PATIENCE;
+        loop {
+            match self.config.pd.publish_catalog(version, entry.clone()).await {
+                Ok(()) => break,
+                Err(error) if clock.now() >= deadline => return Err(error.into()),
+                Err(error) => {
+                    tracing::info!(version, %error, "a catalog version was not published yet");
+                    clock.sleep(PUBLISH_PAUSE).await;
+                }
+            }
+        }
+        if let Some(catalog) = self.catalog.get() {
+            catalog.reached(version).await;
+        }
+        Ok(())
+    }
+
+    /// Another gateway's session locks a table. One that does not serve yet has not heard of it: it reads all locks before it does.
+    async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
+        let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
+        let session = SessionId { gateway: call.gateway_id, pid: call.pid };
+        let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
+        let gateway_id = self.id();
+        // A session of this gateway asks it without a message.
+        let uses = match session.gateway == gateway_id {
+            true => Vec::new(),
+            false => {
+                let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
+                catalog.called_back(call.table, holder, wait).await
+            }
+        };
+        GatewayResponse { gateway_id, uses, ..GatewayResponse::default() }
+    }
+}
+
+fn starting_up() -> SqlError {
+    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
+}
+
+#[async_trait]
+impl kv::GatewayDoor for Gateway {
+    async fn call(&self, request: GatewayRequest) -> GatewayResponse {
+        match request.body {
+            Some(Body::ListSessions(_)) => {
+                let (uses, sessions) = (self.uses(), self.backends.list());
+                GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
+            }
+            Some(Body::CallBack(call)) => self.call_back(call).await,
+            Some(Body::HandBack(back)) => {
+                if let Some(catalog) = self.catalog.get() {
+                    let session = SessionId { gateway: back.gateway_id, pid: back.pid };
+                    let holder = Holder { session, turn: back.turn, modes: Modes::from_bits(back.modes as u8) };
+                    catalog.barriers().set(back.table, holder);
+                }
+                GatewayResponse::default()
+            }
+            Some(Body::Signal(signal)) => {
+                GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
+            }
+            Some(Body::Counters(request)) if request.reset => {
+                self.catalog
+                    .get()
+                    .into_iter()
+                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id)));
+                GatewayResponse::default()
+            }
+            Some(Body::Counters(_)) => {
+                GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
+            }
+            Some(Body::Statements(request)) => {
+                GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
+            }
+            Some(Body::Poke(_)) => {
+                self.channels.poke();
+                GatewayResponse::default()
+            }
+            None => GatewayResponse::default(),
+        }
+    }
+}

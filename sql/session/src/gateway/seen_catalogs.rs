@@ -1,0 +1,38 @@
+//! The catalog under each combination of user and search path, shared by a gateway's sessions.
+
+use std::{num::NonZeroUsize, sync::Arc};
+
+use catalog::{CatalogSnapshot, snapshot::Searched};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+/// Combinations of user and search path whose catalogs a gateway keeps. Each catalog holds a pointer for each object.
+const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
+
+/// The catalogs that a gateway's sessions see. Sessions with one catalog also share its names and its system tables.
+pub(crate) struct SeenCatalogs(Mutex<LruCache<Searched, Arc<CatalogSnapshot>>>);
+
+impl Default for SeenCatalogs {
+    fn default() -> Self {
+        SeenCatalogs(Mutex::new(LruCache::new(MAX_SHARED)))
+    }
+}
+
+impl SeenCatalogs {
+    pub(crate) fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: Searched) -> Arc<CatalogSnapshot> {
+        if *catalog.searched() == searched {
+            return Arc::clone(catalog);
+        }
+        if catalog.private || !searched.snapshot_partitions.is_empty() {
+            let mut seen = catalog.seen_from(searched);
+            seen.private = true;
+            return Arc::new(seen);
+        }
+        if let Some(known) = self.0.lock().get(&searched).filter(|known| known.version == catalog.version) {
+            return Arc::clone(known);
+        }
+        let seen = Arc::new(catalog.seen_from(searched.clone()));
+        self.0.lock().put(searched, Arc::clone(&seen));
+        seen
+    }
+}

@@ -1,0 +1,60 @@
+//! Has PD split regions, for SPLIT AT and for a restore.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use proto::wire::OperatorState;
+
+use crate::config::GatewayConfig;
+
+/// Before the first look at what PD does: about what a split takes. Then twice as long each time.
+const LOOK_AFTER: Duration = Duration::from_millis(5);
+/// Between later looks.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// PD refuses what it can't do this moment (a region without leader, another change under way): it is asked again so often,
+/// for five seconds in all.
+const ATTEMPTS: u32 = 25;
+/// Between later ones; after a split it has not heard of what was split off for a moment.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
+
+/// Has PD split regions at `keys`, and waits for that. 55000 when PD keeps refusing.
+pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
+    let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
+    for _ in 0..ATTEMPTS {
+        if !trouble.is_empty() {
+            config.clock.sleep(pause).await;
+            pause = ATTEMPT_PAUSE.min(pause * 2);
+            trouble.clear();
+        }
+        match config.pd.split_at(keys.clone()).await {
+            Ok(operators) if operators.is_empty() => return Ok(()),
+            Ok(operators) => {
+                for id in operators {
+                    ended(&config, id).await?.into_iter().for_each(|reason| trouble = reason);
+                }
+            }
+            Err(kv::PdError::Refused(reason)) => trouble = reason,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let message = format!("the regions could not be split: {trouble}");
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("Some of the borders may be there; the statement can be repeated."))
+}
+
+/// Waits for the end of an operator; why it did not succeed, if it did not.
+async fn ended(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
+    let mut pause = LOOK_AFTER;
+    loop {
+        match config.pd.operator(id).await? {
+            Some(status) if status.state() == OperatorState::Running => {
+                config.clock.sleep(pause).await;
+                pause = LOOK_AGAIN.min(pause * 2);
+            }
+            Some(status) if status.state() == OperatorState::Done => return Ok(None),
+            Some(status) => return Ok(Some(status.outcome)),
+            None => return Ok(Some("PD has changed".into())),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Compares an index with the rows of its table, in both directions. The integrity check reports the differences, and REINDEX removes them.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use catalog::{error::SqlResult, types::Datum};
+use kv::{Scan, ScanOptions, Txn};
+use proto::KeyRange;
+use table::codec::{Entry, IndexCodec, TableCodec};
+use table::expression::SharedEvaluator;
+
+use crate::thread::yield_now;
+
+/// The most rows or entries of a batch. A batch is also no larger than a page of its scan.
+const BATCH_KEYS: usize = 1024;
+/// The most rows that are fetched by their keys at a time. Their size is not known before.
+const FETCHED_ROWS: usize = 64;
+
+/// The keys and values of a range, in batches of bounded size.
+pub struct Batches {
+    scan: Scan,
+    page: VecDeque<(Bytes, Bytes)>,
+}
+
+impl Batches {
+    /// Reads `range` as `txn` sees it.
+    pub fn new(txn: &Txn, range: KeyRange) -> Self {
+        Batches { scan: txn.scan(ScanOptions { range, ..Default::default() }), page: VecDeque::new() }
+    }
+
+    /// The next batch, which is never empty. `None` at the end of the range.
+    pub async fn next(&mut self) -> SqlResult<Option<Vec<(Bytes, Bytes)>>> {
+        // Reads of a local store may never wait, and a cancel request must get its turn.
+        yield_now().await;
+        while self.page.is_empty() {
+            let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+            self.page.extend(page.rows);
+        }
+        Ok(Some(self.page.drain(..self.page.len().min(BATCH_KEYS)).collect()))
+    }
+}
+
+/// An entry that an index must have.
+pub struct ExpectedEntry<'r> {
+    /// The entry.
+    pub entry: Entry,
+    /// The row that it belongs to.
+    pub row: &'r [Datum],
+}
+
+/// An index and the rows of its table, as one transaction sees them.
+#[derive(Clone, Copy)]
+pub struct IndexComparison<'a> {
+    /// Reads both.
+    pub txn: &'a Txn,
+    /// Decodes the rows.
+    pub rows: &'a TableCodec,
+    /// Computes the entries.
+    pub index: &'a IndexCodec,
+    /// Computes the index's expressions.
+    pub evaluator: SharedEvaluator<'a>,
+}
+
+impl IndexComparison<'_> {
+    /// The distinct entries of the row under `key`. Fails if an expression of the index does.
+    pub fn entries_of<'r>(&self, key: &[u8], row: &'r [Datum]) -> SqlResult<Vec<ExpectedEntry<'r>>> {
+        let mut entries = self.index.entries(row, key, &self.evaluator)?;
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
+        entries.dedup();
+        Ok(entries.into_iter().map(|entry| ExpectedEntry { entry, row }).collect())
+    }
+
+    /// The entries that the index lacks. The flag is set where another row rightly has the entry's key, which violates a unique index.
+    pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
+        let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
+        let (mut stored, mut missing) = (Vec::with_capacity(keys.len()), Vec::new());
+        for keys in keys.chunks(BATCH_KEYS) {
+            stored.extend(self.txn.get_many(keys).await?);
+        }
+        for (expected, stored) in expected.into_iter().zip(stored) {
+            let is_duplicate = match stored {
+                Some(value) if value == expected.entry.value => continue,
+                Some(value) => self.dangling(vec![(expected.entry.key.clone(), value)]).await?.is_empty(),
+                None => false,
+            };
+            missing.push((expected, is_duplicate));
+        }
+        Ok(missing)
+    }
+
+    /// The keys of those stored entries that do not decode, whose row is gone, or whose row has other entries.
+    pub async fn dangling(&self, stored: Vec<(Bytes, Bytes)>) -> SqlResult<Vec<Bytes>> {
+        let (mut dangling, mut entries, mut row_keys) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, value) in stored {
+            match self.index.row_key(&key, &value) {
+                Ok(row_key) => {
+                    row_keys.push(row_key);
+                    entries.push((key, value));
+                }
+                Err(_) => dangling.push(key),
+            }
+        }
+        for (entries, row_keys) in entries.chunks(FETCHED_ROWS).zip(row_keys.chunks(FETCHED_ROWS)) {
+            let rows = self.txn.get_many(row_keys).await?;
+            for (((key, value), row_key), row) in entries.iter().zip(row_keys).zip(rows) {
+                let own =
+                    row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
+                let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
+                // Where the row's entries cannot be computed, the fault is the row's.
+                if own.is_none_or(|own| own.is_ok_and(|own| !own.iter().any(is_own))) {
+                    dangling.push(key.clone());
+                }
+            }
+        }
+        Ok(dangling)
+    }
+
+    /// How many entries the index has. If the rows account for as many, none is dangling.
+    pub async fn entry_count(&self) -> SqlResult<usize> {
+        let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
+        while let Some(batch) = batches.next().await? {
+            count += batch.len();
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,359 @@
+//! Which keys a WHERE clause asks for. PURE.
+//!
+//! ```text
+//!   k = 5                        one point
+//!   a = 1 AND b IN (2, 3)        two points of the key (a, b)
+//!   a = 1 AND b >= 5 AND v > 0   a range of the key (a, b), and a filter
+//! ```
+//!
+//! Where the primary key has no points a secondary index may: every column of a unique one fixed, or the first ones of any.
+
+use std::sync::Arc;
+
+use catalog::{
+    TableDescriptor,
+    error::{SqlResult, SqlState},
+    types::{Datum, Decimal, PgType, text},
+};
+use pg::CastContext;
+use sqlparser::ast::{BinaryOperator, Expr};
+
+use crate::scalar::{Compiler, Env, Function, Refusal, Scalar, Typed};
+use table::read::bounds::Fitted;
+
+/// Most points one statement asks for; more are read as a table.
+const MAX_POINTS: usize = 1000;
+
+/// A value that a key column is compared with, cast to the column's type when it runs.
+#[derive(Clone, Debug)]
+pub struct KeyValue {
+    scalar: Scalar,
+    /// The column's type.
+    to: PgType,
+    comparison: Comparison,
+    /// For an integer of another width.
+    cast: Option<Box<Function>>,
+}
+
+impl KeyValue {
+    /// Its value. 0A000 for a bound that is a numeric with more digits than a key holds.
+    pub fn eval(&self, env: &Env<'_>) -> SqlResult<Fitted> {
+        Ok(match (self.scalar.eval(env)?, &self.cast) {
+            (Datum::Null, _) => Fitted::Nothing,
+            (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.to)) {
+                Err(_) if self.comparison == Comparison::Equal => Fitted::Nothing,
+                narrow => Fitted::Value(Datum::Numeric(narrow?)),
+            },
+            (Datum::Text(text), _) if self.to == PgType::Bpchar => {
+                Fitted::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
+            }
+            (datum, None) => Fitted::Value(datum),
+            (datum, Some(cast)) => {
+                match cast.call(std::slice::from_ref(&datum), env) {
+                    Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {
+                        if datum.as_i64() < Some(0) { Fitted::Below } else { Fitted::Above }
+                    }
+                    cast => Fitted::Value(cast?),
+                }
+            }
+        })
+    }
+}
+
+/// What a condition says of a key column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Comparison {
+    Equal,
+    Above { inclusive: bool },
+    Below { inclusive: bool },
+}
+
+/// One side of a range over the key column behind the equal ones.
+#[derive(Clone, Debug)]
+pub struct Bound {
+    /// The border.
+    pub value: KeyValue,
+    /// Belongs to the range.
+    pub inclusive: bool,
+}
+
+/// The rows a statement asks for.
+#[derive(Clone, Debug)]
+pub enum Access {
+    /// These keys: a value for each key column.
+    Points(Arc<[Vec<KeyValue>]>),
+    /// All keys that begin with `prefix`, the next column between the bounds.
+    Range {
+        /// Values of the first key columns.
+        prefix: Vec<KeyValue>,
+        /// From.
+        low: Option<Bound>,
+        /// To.
+        high: Option<Bound>,
+    },
+}
+
+/// An access and what is checked of each row besides.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// The secondary index whose keys these are, by its place in the table's; `None` for the table's own.
+    pub index: Option<usize>,
+    /// Which keys.
+    pub access: Access,
+    /// The rest of the WHERE clause.
+    pub filter: Option<Scalar>,
+}
+
+/// What the conjuncts say about one key column.
+#[derive(Default)]
+struct ColumnBounds {
+    equal: Option<Vec<KeyValue>>,
+    low: Option<Bound>,
+    high: Option<Bound>,
+}
+
+/// Takes a WHERE clause apart; refuses when it holds something that does not compile.
+pub fn select(
+    compiler: &mut Compiler<'_>,
+    table: &TableDescriptor,
+    selection: Option<&Expr>,
+) -> Result<Selection, Refusal> {
+    let mut conjuncts = Vec::new();
+    if let Some(selection) = selection {
+        split(selection, &mut conjuncts);
+    }
+    let primary = by_primary(compiler, table, &conjuncts);
+    let narrow = match &primary {
+        Ok(Selection { access: Access::Points(_), .. }) => true,
+        Ok(Selection { access: Access::Range { prefix, low, high }, .. }) => {
+            !prefix.is_empty() || (low.is_some() && high.is_some())
+        }
+        Err(_) => false,
+    };
+    if narrow || matches!(primary, Err(Refusal::Error(_))) || conjuncts.is_empty() {
+        return primary;
+    }
+    match by_index(compiler, table, &conjuncts) {
+        Ok(Some(found)) => Ok(found),
+        Ok(None) | Err(Refusal::Unknown) => primary,
+        Err(error) => Err(error),
+    }
+}
+
+fn by_primary(compiler: &mut Compiler<'_>, table: &TableDescriptor, conjuncts: &[&Expr]) -> Result<Selection, Refusal> {
+    let mut bounds: Vec<ColumnBounds> = table.key.iter().map(|_| ColumnBounds::default()).collect();
+    let mut filters: Vec<Scalar> = Vec::new();
+    for conjunct in conjuncts {
+        if !bind(compiler, table, &table.key, conjunct, &mut bounds)? {
+            filters.push(condition(compiler, conjunct)?);
+        }
+    }
+    let access = access(bounds)?;
+    let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
+    Ok(Selection { index: None, access, filter })
+}
+
+fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Refusal> {
+    let filter = compiler.expr(conjunct)?;
+    if filter.column_type.pg_type != PgType::Bool {
+        return Err(Refusal::Unknown);
+    }
+    Ok(filter.scalar)
+}
+
+/// The index that narrows most. All conditions are checked of the rows again.
+fn by_index(
+    compiler: &mut Compiler<'_>,
+    table: &TableDescriptor,
+    conjuncts: &[&Expr],
+) -> Result<Option<Selection>, Refusal> {
+    let mut best: Option<((bool, usize, usize), Selection)> = None;
+    for (place, index) in table.indexes.iter().enumerate().filter(|(_, index)| index.public) {
+        let key: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
+        let mut bounds: Vec<ColumnBounds> = key.iter().map(|_| ColumnBounds::default()).collect();
+        let mut filters = Vec::with_capacity(conjuncts.len());
+        for conjunct in conjuncts {
+            bind(compiler, table, &key, conjunct, &mut bounds)?;
+            filters.push(condition(compiler, conjunct)?);
+        }
+        let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
+        if best.as_ref().is_none_or(|(known, _)| *known < rank) {
+            let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
+            best = Some((rank, Selection { index: Some(place), access, filter }));
+        }
+    }
+    Ok(best.map(|(_, selection)| selection))
+}
+
+/// What bounds of an index's columns say, and how well they narrow: a point, columns fixed, sides of a range. `None` when not well enough.
+fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
+    let single = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
+    let width = bounds.len();
+    let fixed = bounds.iter().take_while(|column| single(column)).count();
+    let mut bounds = bounds.into_iter();
+    let prefix: Vec<KeyValue> =
+        bounds.by_ref().take(fixed).flat_map(|column| column.equal.unwrap_or_default()).collect();
+    if fixed == width && unique {
+        return Some(((true, fixed, 0), Access::Points([prefix].into())));
+    }
+    let next = bounds.next().unwrap_or_default();
+    let sides = usize::from(next.low.is_some()) + usize::from(next.high.is_some());
+    if fixed == 0 && sides < 2 {
+        return None;
+    }
+    Some(((false, fixed, sides), Access::Range { prefix, low: next.low, high: next.high }))
+}
+
+fn split<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
+    match expr {
+        Expr::Nested(inner) => split(inner, out),
+        Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+            split(left, out);
+            split(right, out);
+        }
+        other => out.push(other),
+    }
+}
+
+/// A conjunct that bounds a key column; `false` when it has to be a filter.
+fn bind(
+    compiler: &mut Compiler<'_>,
+    table: &TableDescriptor,
+    key: &[usize],
+    conjunct: &Expr,
+    bounds: &mut [ColumnBounds],
+) -> Result<bool, Refusal> {
+    match conjunct {
+        Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINTS => {
+            let column = compiler.expr(expr)?;
+            let Some(at) = key_column(key, &column) else { return Err(Refusal::Unknown) };
+            let mut values = Vec::with_capacity(list.len());
+            for item in list {
+                let probe =
+                    Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
+                let Some((_, value)) = bound(table, key, &compiler.expr(&probe)?.scalar)? else {
+                    return Err(Refusal::Unknown);
+                };
+                values.push(value);
+            }
+            if bounds[at].equal.is_some() {
+                return Err(Refusal::Unknown);
+            }
+            bounds[at].equal = Some(values);
+            Ok(true)
+        }
+        Expr::BinaryOp { .. } | Expr::Between { .. } => {
+            let compiled = compiler.expr(conjunct)?.scalar;
+            let parts = match compiled {
+                Scalar::And(a, b) => vec![*a, *b],
+                other => vec![other],
+            };
+            let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
+            let Some(found) = found else { return Ok(false) };
+            // Two bounds on one side: the second is a filter (and for BETWEEN both are).
+            let taken = |(at, value): &(usize, KeyValue)| {
+                let known = &bounds[*at];
+                match value.comparison {
+                    Comparison::Equal => known.equal.is_some(),
+                    Comparison::Above { .. } => known.low.is_some(),
+                    Comparison::Below { .. } => known.high.is_some(),
+                }
+            };
+            if found.iter().any(taken) {
+                return Ok(false);
+            }
+            for (at, value) in found {
+                match value.comparison {
+                    Comparison::Equal => bounds[at].equal = Some(vec![value]),
+                    Comparison::Above { inclusive } => bounds[at].low = Some(Bound { value, inclusive }),
+                    Comparison::Below { inclusive } => bounds[at].high = Some(Bound { value, inclusive }),
+                }
+            }
+            Ok(true)
+        }
+        _ => Ok(false),
+    }
+}
+
+fn key_column(key: &[usize], expr: &Typed) -> Option<usize> {
+    let Scalar::Column(column) = expr.scalar else { return None };
+    key.iter().position(|at| *at == column)
+}
+
+/// `key column comparison constant`, either way round; `None` for another condition.
+/// Refused for an opaque column: only the executor makes its keys.
+fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, Refusal> {
+    let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
+    let (column, constant) = match operands[..] {
+        [Scalar::Column(column), _] => (column, 1),
+        [_, Scalar::Column(column)] => (column, 0),
+        _ => return Ok(None),
+    };
+    let Some(at) = key.iter().position(|at| *at == column).filter(|_| operands[constant].is_constant()) else {
+        return Ok(None);
+    };
+    let inclusive = operator.name().ends_with('=');
+    let comparison = match (operator.name(), constant) {
+        ("=", _) => Comparison::Equal,
+        (">" | ">=", 1) | ("<" | "<=", 0) => Comparison::Above { inclusive },
+        ("<" | "<=", 1) | (">" | ">=", 0) => Comparison::Below { inclusive },
+        _ => return Ok(None),
+    };
+    if table.columns[column].column_type.is_opaque() {
+        return Err(Refusal::Unknown);
+    }
+    let (from, to) = (operator.takes[constant].pg_type, table.columns[column].column_type.pg_type);
+    let cast = match (from, to) {
+        _ if from == to => None,
+        (PgType::Text, PgType::Varchar) => None,
+        _ if from.is_integer() && to.is_integer() => {
+            let Some(cast) = Function::cast(from.plain(), to.plain(), CastContext::Assignment) else { return Ok(None) };
+            Some(Box::new(cast))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((at, KeyValue { scalar: operands[constant].clone(), to, comparison, cast })))
+}
+
+fn access(bounds: Vec<ColumnBounds>) -> Result<Access, Refusal> {
+    let width = bounds.len();
+    let equal = bounds.iter().take_while(|column| column.equal.is_some()).count();
+    if equal == width {
+        if bounds.iter().any(|column| column.low.is_some() || column.high.is_some()) {
+            return Err(Refusal::Unknown);
+        }
+        let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
+        for column in bounds {
+            let values = column.equal.unwrap_or_default();
+            if points.len() * values.len() > MAX_POINTS {
+                return Err(Refusal::Unknown);
+            }
+            points = points
+                .into_iter()
+                .flat_map(|point| {
+                    values.iter().map(move |value| {
+                        let mut longer = point.clone();
+                        longer.push(value.clone());
+                        longer
+                    })
+                })
+                .collect();
+        }
+        return Ok(Access::Points(points.into()));
+    }
+    let mut bounds = bounds.into_iter();
+    let mut prefix = Vec::with_capacity(equal);
+    for column in bounds.by_ref().take(equal) {
+        let mut values = column.equal.unwrap_or_default();
+        if values.len() != 1 || column.low.is_some() || column.high.is_some() {
+            return Err(Refusal::Unknown);
+        }
+        prefix.append(&mut values);
+    }
+    let next = bounds.next().unwrap_or_default();
+    // What is said about later columns would have to be a filter.
+    if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
+        return Err(Refusal::Unknown);
+    }
+    Ok(Access::Range { prefix, low: next.low, high: next.high })
+}

@@ -1,0 +1,91 @@
+//! What EXPLAIN shows of a key plan: the keys that it will touch, and the regions that hold them.
+//!
+//! ```text
+//! Key plan: Update on accounts
+//!   Point: (7)
+//!   Region 4 on store 2: 1 point
+//! ```
+
+use catalog::{TableDescriptor, error::SqlResult};
+use planner::explain::{ExplainNode, Property};
+use proto::KeyRange;
+use table::{
+    codec::{
+        KeyForm,
+        key_text::{shown_key, shown_range},
+    },
+    read::bounds::{Spans, prefix_end},
+};
+
+use super::{KeyPlan, run};
+use crate::scalar::Env;
+
+/// So many points, ranges or regions are written out for one scan. Of more only the number is shown.
+const SHOWN_LINES: usize = 8;
+
+/// The one node of a key plan.
+pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResult<ExplainNode> {
+    let table = &plan.target().table;
+    let (operation, preposition) = match plan {
+        KeyPlan::Read(_) => ("Select", "from"),
+        KeyPlan::Insert(_) => ("Insert", "on"),
+        KeyPlan::Modify(plan) if plan.assignments.is_some() => ("Update", "on"),
+        KeyPlan::Modify(_) => ("Delete", "on"),
+    };
+    let title = format!("Key plan: {operation} {preposition} {}", table.shown_name());
+    let mut node = ExplainNode::new("Key Plan").titled(title, "Operation", operation);
+    let index = plan.index().map(|index| &index.descriptor.name);
+    node.identity.extend(index.or(table.primary_key.as_ref()).map(|name| ("Index Name", name.as_str().into())));
+    node.identity.push(("Relation Name", table.name.as_str().into()));
+    let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}, then its rows")));
+    let form = plan.index().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
+    match run::spans(plan, env)? {
+        Some(spans) => lines.extend(span_lines(client, table, &form, spans).await?),
+        None => lines.push("A new key for each row".to_owned()),
+    }
+    node.properties.push(("Placement", Property::Lines(lines)));
+    Ok(node)
+}
+
+async fn span_lines(
+    client: &kv::Client,
+    table: &TableDescriptor,
+    form: &KeyForm,
+    spans: Spans,
+) -> SqlResult<Vec<String>> {
+    let (noun, lines, ranges) = match spans {
+        Spans::Points(keys) => {
+            let lines = keys.iter().map(|key| format!("Point: {}", shown_key(table, form, key))).collect();
+            ("point", lines, keys.iter().map(|key| KeyRange::new(key.clone(), prefix_end(key))).collect())
+        }
+        Spans::Ranges(ranges) => (
+            "range",
+            ranges.iter().map(|range| format!("Range: {}", shown_range(table, form, range))).collect(),
+            ranges,
+        ),
+    };
+    Ok([abridge(lines), region_lines(client, &ranges, noun).await?].concat())
+}
+
+/// A line for each region that holds some of these ascending ranges. `noun` is what a range is called.
+pub async fn region_lines(client: &kv::Client, ranges: &[KeyRange], noun: &str) -> SqlResult<Vec<String>> {
+    let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(vec!["No keys".to_owned()]) };
+    let mut lines = Vec::new();
+    for route in client.regions(&KeyRange::new(first.start.clone(), last.end.clone())).await? {
+        let count = ranges.iter().filter(|range| range.intersect(&route.part).is_some()).count();
+        if count > 0 {
+            let leader =
+                route.leader.map_or_else(|| "no known leader".to_owned(), |store| format!("store {}", store.0));
+            let plural = if count == 1 { "" } else { "s" };
+            lines.push(format!("Region {} on {leader}: {count} {noun}{plural}", route.region.id.0));
+        }
+    }
+    Ok(abridge(lines))
+}
+
+fn abridge(mut lines: Vec<String>) -> Vec<String> {
+    let rest = lines.len().saturating_sub(SHOWN_LINES);
+    lines.truncate(SHOWN_LINES);
+    lines.extend((rest > 0).then(|| format!("and {rest} more")));
+    lines
+}

@@ -1,0 +1,162 @@
+//! Select lists over one table's rows: RETURNING, and what key plans give back. PURE.
+
+use catalog::{
+    TableDescriptor,
+    error::SqlResult,
+    types::{ColumnType, Datum},
+};
+use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
+
+use crate::{
+    field::Field,
+    scalar::{Compiler, Env, Refusal, Scalar},
+    statement::identifier::folded,
+};
+
+/// PostgreSQL's name for an expression without a better one.
+const ANONYMOUS: &str = "?column?";
+
+/// A compiled select list.
+#[derive(Clone, Debug)]
+pub struct Projection {
+    /// The columns it makes.
+    pub fields: Vec<Field>,
+    scalars: Vec<Scalar>,
+}
+
+impl Projection {
+    /// Compiles a select list over the compiler's table.
+    pub fn compile(
+        compiler: &mut Compiler<'_>,
+        table: &TableDescriptor,
+        items: &[SelectItem],
+    ) -> Result<Self, Refusal> {
+        let mut projection = Projection { fields: Vec::new(), scalars: Vec::new() };
+        for item in items {
+            match item {
+                SelectItem::UnnamedExpr(expr) => projection.push(compiler, table, expr, name_of(expr)?)?,
+                SelectItem::ExprWithAlias { expr, alias } => projection.push(compiler, table, expr, folded(alias))?,
+                SelectItem::Wildcard(options) if options.opt_exclude.is_none() && options.opt_rename.is_none() => {
+                    projection.push_all(table);
+                }
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _)
+                    if name.0.len() == 1 =>
+                {
+                    // Whether the name is the table's alias is what compiling its first column tells.
+                    let qualifier = name.0[0].as_ident().ok_or(Refusal::Unknown)?.clone();
+                    let first = table.columns.iter().find(|column| !column.hidden).ok_or(Refusal::Unknown)?;
+                    let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());
+                    compiler.expr(&Expr::CompoundIdentifier(vec![qualifier, column]))?;
+                    projection.push_all(table);
+                }
+                _ => return Err(Refusal::Unknown),
+            }
+        }
+        Ok(projection)
+    }
+
+    fn push(
+        &mut self,
+        compiler: &mut Compiler<'_>,
+        table: &TableDescriptor,
+        expr: &Expr,
+        name: String,
+    ) -> Result<(), Refusal> {
+        let typed = compiler.result(expr)?;
+        if let Scalar::Column(at) = typed.scalar {
+            self.fields.push(column_field(table, at, name));
+        } else {
+            self.fields.push(Field::computed(name, typed.column_type));
+        }
+        self.scalars.push(typed.scalar);
+        Ok(())
+    }
+
+    fn push_all(&mut self, table: &TableDescriptor) {
+        for (at, column) in table.visible() {
+            self.fields.push(column_field(table, at, column.name.clone()));
+            self.scalars.push(Scalar::Column(at));
+        }
+    }
+
+    /// The place of a table's column in the list. A column that the list lacks is appended.
+    pub fn place_of(&mut self, table: &TableDescriptor, column: usize) -> usize {
+        self.scalars.iter().position(|scalar| matches!(scalar, Scalar::Column(at) if *at == column)).unwrap_or_else(
+            || {
+                self.fields.push(column_field(table, column, table.columns[column].name.clone()));
+                self.scalars.push(Scalar::Column(column));
+                self.scalars.len() - 1
+            },
+        )
+    }
+
+    /// Types of the columns.
+    pub fn types(&self) -> Vec<ColumnType> {
+        self.fields.iter().map(|field| field.column_type).collect()
+    }
+
+    /// Marks the columns of the table that are read.
+    pub fn mark_columns(&self, wanted: &mut [bool]) {
+        self.scalars.iter().for_each(|scalar| mark(scalar, wanted));
+    }
+
+    /// The positions of the list's columns, when the list has nothing but columns, in the table's order.
+    pub fn plain_columns(&self) -> Option<impl Iterator<Item = usize>> {
+        let column = |scalar: &Scalar| if let Scalar::Column(at) = scalar { Some(*at) } else { None };
+        let columns = self.scalars.iter().map(column);
+        (columns.clone().all(|at| at.is_some()) && columns.clone().is_sorted_by(|one, next| one < next))
+            .then(|| columns.flatten())
+    }
+
+    /// The same as [`Projection::eval`] for a row that is not needed afterwards. Plain columns are moved, not copied.
+    pub fn consume(&self, row: &mut [Datum], env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
+        let Some(columns) = self.plain_columns() else { return self.eval(&Env { row, ..*env }, out) };
+        out.extend(columns.map(|at| std::mem::take(&mut row[at])));
+        Ok(())
+    }
+
+    /// Appends the list's values for a row.
+    pub fn eval(&self, env: &Env<'_>, out: &mut Vec<Datum>) -> SqlResult<()> {
+        for scalar in &self.scalars {
+            out.push(scalar.eval(env)?);
+        }
+        Ok(())
+    }
+}
+
+/// Marks the columns that an expression reads.
+pub fn mark(scalar: &Scalar, wanted: &mut [bool]) {
+    scalar.any(&mut |part| {
+        match part {
+            Scalar::Column(at) => wanted[*at] = true,
+            Scalar::General(expression) => expression.columns().for_each(|at| wanted[at] = true),
+            _ => {}
+        }
+        false
+    });
+}
+
+/// The field of a table's column.
+pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
+    let column = &table.columns[at];
+    Field {
+        name,
+        table_oid: pg::oids::oid_of(table.id),
+        column_id: i16::try_from(column.id).unwrap_or(0),
+        column_type: column.column_type,
+        format: catalog::types::Format::Text,
+    }
+}
+
+/// The name PostgreSQL gives to an unnamed expression, where that is simple.
+fn name_of(expr: &Expr) -> Result<String, Refusal> {
+    Ok(match expr {
+        Expr::Identifier(name) => folded(name),
+        Expr::CompoundIdentifier(parts) => parts.last().map(folded).unwrap_or_default(),
+        Expr::Nested(inner) => name_of(inner)?,
+        Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => ANONYMOUS.to_owned(),
+        Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => ANONYMOUS.to_owned(),
+        Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => ANONYMOUS.to_owned(),
+        _ => return Err(Refusal::Unknown),
+    })
+}

@@ -1,0 +1,512 @@
+//! Running key plans.
+
+use std::{future::Future, sync::Arc};
+
+use bytes::Bytes;
+use catalog::{
+    Sequence,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, FormatSettings},
+};
+use kv::{LockedRow, OnLocked, RowFate, RowLockMode, Scan, ScanOptions, Txn};
+use table::{
+    codec::{KeyForm, TableCodec, row::Stored},
+    constraint::RowChange,
+    counters::Counter,
+    read::bounds::{Fitted, Spans},
+    write::{
+        RowLocking, Target,
+        locking::{lock_error, moved_away, unique_columns},
+        target::Change,
+    },
+};
+
+use super::{
+    Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
+    access::KeyValue,
+    by_index::{self, IndexRead, key_range},
+    returning::Projection,
+    stored::StoredRows,
+};
+use crate::{
+    scalar::{Env, Scalar},
+    statement::row_lock::RowLockClause,
+    work::Work,
+};
+
+/// Rows of a result, flat.
+#[derive(Debug, Default)]
+pub struct Rows {
+    /// How many rows were read or written.
+    pub count: usize,
+    /// The values given back, row after row.
+    pub datums: Vec<Datum>,
+}
+
+/// What a read gives: a few rows, or a scan that streams.
+pub enum Read {
+    /// Points.
+    Rows(Rows),
+    /// A range.
+    Range(Box<RangeScan>),
+    /// Rows by a secondary index.
+    Index(Box<IndexRead>),
+}
+
+/// The keys of a statement's points, without those no row can have.
+fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
+    let mut keys = Vec::with_capacity(points.len());
+    'points: for point in points {
+        let mut values = Vec::with_capacity(point.len());
+        for value in point {
+            let Fitted::Value(datum) = value.eval(env)? else { continue 'points };
+            values.push(datum);
+        }
+        let key = codec.key_of(&values)?;
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    Ok(keys)
+}
+
+/// The keys of the rows at a statement's points, which may be those of a unique index. The row that has a value now is meant, and
+/// looked at again when it is locked; another row that gets the value meanwhile is not, as in PostgreSQL.
+async fn row_keys(
+    points: &[Vec<KeyValue>],
+    selection: &Selection,
+    target: &Target,
+    txn: &Txn,
+    env: &Env<'_>,
+) -> SqlResult<Vec<Bytes>> {
+    match selection.index {
+        None => point_keys(points, &target.codec, env),
+        Some(place) => by_index::rows_at(points, &target.indexes[place], txn, env).await,
+    }
+}
+
+/// The one key of a read that asks for one point: such a read needs no snapshot.
+pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
+    match &plan.selection.access {
+        Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
+            Ok(Some(point_keys(points, &plan.target.codec, env)?))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The keys that a run touches, for EXPLAIN; `None` when they are row ids that are not dealt out yet.
+pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
+    let codec = &plan.target().codec;
+    let selection = match plan {
+        KeyPlan::Read(plan) => &plan.selection,
+        KeyPlan::Modify(plan) => &plan.selection,
+        KeyPlan::Insert(insert) => {
+            let key = &insert.target.table.key;
+            // Row ids and values of sequences are not dealt out yet.
+            if insert.target.table.row_id().is_some() || !insert.draws.is_empty() {
+                return Ok(None);
+            }
+            let key_of = |row: &Vec<Scalar>| {
+                codec.key_of(&key.iter().map(|at| row[*at].eval(env)).collect::<SqlResult<Vec<Datum>>>()?)
+            };
+            return Ok(Some(Spans::Points(insert.rows.iter().map(key_of).collect::<SqlResult<_>>()?)));
+        }
+    };
+    if let Some(index) = plan.index() {
+        return by_index::spans(&selection.access, index.form(), env).map(Some);
+    }
+    Ok(Some(match &selection.access {
+        Access::Points(points) => Spans::Points(point_keys(points, codec, env)?),
+        Access::Range { prefix, low, high } => Spans::Ranges(
+            key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&plan.target().table), env)?
+                .into_iter()
+                .collect(),
+        ),
+    }))
+}
+
+/// Appends the projections of the stored rows that the filter lets through.
+pub fn project<'r>(
+    plan: &ReadPlan,
+    stored: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>,
+    env: &Env<'_>,
+    out: &mut Rows,
+) -> SqlResult<()> {
+    let (stored, mut row) = (stored.into_iter(), vec![Datum::Null; plan.wanted.len()]);
+    out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
+    for (key, value) in stored {
+        row.fill(Datum::Null);
+        plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
+        if passes(&plan.selection, &Env { row: &row, ..*env })? {
+            plan.projection.consume(&mut row, env, &mut out.datums)?;
+            out.count += 1;
+        }
+    }
+    Ok(())
+}
+
+fn passes(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
+    match &selection.filter {
+        Some(filter) => Ok(filter.truth(env)? == Some(true)),
+        None => Ok(true),
+    }
+}
+
+fn limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
+    let Some(limit) = &plan.limit else { return Ok(None) };
+    match limit.eval(env)? {
+        Datum::Null => Ok(None),
+        datum => match datum.as_i64().map(u64::try_from) {
+            Some(Ok(limit)) => Ok(Some(limit)),
+            _ => Err(SqlError::new(SqlState("2201W"), "LIMIT must not be negative")),
+        },
+    }
+}
+
+/// Runs a read at the transaction's snapshot.
+pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
+    let KeyPlan::Read(read) = &**plan else { return Err(SqlError::internal("a writing plan was run as a read")) };
+    let env = work.env(&[]);
+    let limit = limit(read, &env)?;
+    work.reader.count(Counter::Scans, plan.scanned(), 1);
+    let txn = work.reader.txn(read.target.table.storage_id);
+    if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
+        let keys = row_keys(points, &read.selection, &read.target, txn, &env).await?;
+        return Ok(Read::Rows(lock_points(read, lock, work, txn, keys).await?));
+    }
+    if plan.index().is_some() {
+        let scan = by_index::IndexRead::new(plan, work, limit)?;
+        return Ok(Read::Index(Box::new(scan)));
+    }
+    match &read.selection.access {
+        Access::Points(points) => {
+            let keys = point_keys(points, &read.target.codec, &env)?;
+            let values = match keys.as_slice() {
+                _ if limit == Some(0) => Vec::new(),
+                [] => Vec::new(),
+                [one] => vec![txn.get_alone(one).await?],
+                many => txn.get_many(many).await?,
+            };
+            let mut rows = Rows::default();
+            let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            project(read, found, &env, &mut rows)?;
+            Ok(Read::Rows(rows))
+        }
+        Access::Range { prefix, low, high } => {
+            let range = key_range(prefix, (low.as_ref(), high.as_ref()), &KeyForm::primary(&read.target.table), &env)?;
+            let Some(range) = range.filter(|_| limit != Some(0)) else { return Ok(Read::Rows(Rows::default())) };
+            let options =
+                ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
+            Ok(Read::Range(Box::new(RangeScan {
+                plan: Arc::clone(plan),
+                scan: txn.scan(options),
+                params: work.params.to_vec(),
+                now_us: work.now_us,
+                settings: work.settings.clone(),
+            })))
+        }
+    }
+}
+
+/// Points that are locked before they are read.
+async fn lock_points(
+    plan: &ReadPlan,
+    clause: &RowLockClause,
+    work: &Work<'_>,
+    txn: &Txn,
+    keys: Vec<Bytes>,
+) -> SqlResult<Rows> {
+    let locking = work.locking.as_ref().ok_or_else(|| SqlError::internal("a statement without a way to lock rows"))?;
+    let lock = |keys: Vec<Bytes>| async move {
+        let table = &plan.target.table;
+        let rows = locking.lock_as(txn, table, &keys, clause.mode, clause.on_locked).await?;
+        Ok(keys.into_iter().zip(rows).collect())
+    };
+    let found =
+        locked_rows(&plan.target, &plan.selection, work, txn, keys, (clause.mode, clause.on_locked), lock).await?;
+    let mut rows = Rows { count: found.len(), datums: Vec::new() };
+    for (_, row) in &found {
+        plan.projection.eval(&work.env(row), &mut rows.datums)?;
+    }
+    Ok(rows)
+}
+
+/// Some rows of a range.
+pub enum RangePage {
+    /// Plain columns, not decoded yet.
+    Stored(StoredRows),
+    /// Filtered or computed rows.
+    Computed(Rows),
+}
+
+/// A range under way.
+pub struct RangeScan {
+    plan: Arc<KeyPlan>,
+    scan: Scan,
+    params: Vec<Datum>,
+    now_us: i64,
+    settings: FormatSettings,
+}
+
+impl RangeScan {
+    /// The next rows; `None` at the end.
+    pub async fn next(&mut self) -> SqlResult<Option<RangePage>> {
+        let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+        let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
+        if let Some(columns) = plan.projection.plain_columns().filter(|_| plan.selection.filter.is_none()) {
+            let rows = StoredRows::new(Arc::clone(&self.plan), columns.collect(), page.rows);
+            return Ok(Some(RangePage::Stored(rows)));
+        }
+        let mut rows = Rows::default();
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
+        project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
+        Ok(Some(RangePage::Computed(rows)))
+    }
+}
+
+/// Runs a write: rows go into the transaction's buffer; RETURNING's values come back.
+pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
+    tracing::trace!(write_path = "key plan");
+    match plan {
+        KeyPlan::Insert(plan) => insert(plan, work).await,
+        KeyPlan::Modify(modified) => {
+            work.reader.count(Counter::Scans, plan.scanned(), 1);
+            modify(modified, work).await
+        }
+        KeyPlan::Read(_) => Err(SqlError::internal("a reading plan was run as a write")),
+    }
+}
+
+async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
+    let row_id = plan.target.table.row_id();
+    let mut rows = Vec::with_capacity(plan.rows.len());
+    let drawn = draw(plan, work).await?;
+    for (at, scalars) in plan.rows.iter().enumerate() {
+        let env = work.env(drawn.get(at).map_or(&[], Vec::as_slice));
+        let mut row = scalars.iter().map(|scalar| scalar.eval(&env)).collect::<SqlResult<Vec<Datum>>>()?;
+        if let Some(at) = row_id {
+            row[at] = Datum::Int8(work.row_ids.next().await?);
+        }
+        rows.push(row);
+    }
+    let txn = work.reader.txn(plan.target.table.storage_id);
+    plan.target.insert(txn, &rows, work.options(plan.target.table.storage_id)).await?;
+    work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
+    work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
+    give_back(plan.returning.as_ref(), &rows, work)
+}
+
+/// What the rows draw from sequences: of each sequence all values at once.
+async fn draw(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Vec<Vec<Datum>>> {
+    let mut drawn: Vec<Vec<Datum>> = plan.draws.iter().map(|row| vec![Datum::Null; row.len()]).collect();
+    let mut sequences: Vec<&Sequence> = Vec::new();
+    for sequence in plan.draws.iter().flatten() {
+        if !sequences.iter().any(|known| known.id == sequence.id) {
+            sequences.push(sequence);
+        }
+    }
+    for sequence in sequences {
+        let places: Vec<(usize, usize)> = plan
+            .draws
+            .iter()
+            .enumerate()
+            .flat_map(|(at, row)| row.iter().enumerate().map(move |(place, sequence)| (at, place, sequence.id)))
+            .filter(|(_, _, id)| *id == sequence.id)
+            .map(|(at, place, _)| (at, place))
+            .collect();
+        for ((at, place), value) in places.iter().zip(work.sequences.next(sequence, places.len()).await?) {
+            drawn[*at][*place] = Datum::Int8(value);
+        }
+    }
+    Ok(drawn)
+}
+
+fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &Work<'_>) -> SqlResult<Rows> {
+    let mut out = Rows { count: rows.len(), datums: Vec::new() };
+    if let Some(returning) = returning {
+        for row in rows {
+            returning.eval(&work.env(row), &mut out.datums)?;
+        }
+    }
+    Ok(out)
+}
+
+async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
+    let target = &plan.target;
+    let txn = work.reader.txn(target.table.storage_id);
+    let changes = changes_of(plan, work, chosen(plan, work, txn).await?)?;
+    if plan.assignments.is_some() {
+        let order = target.update(txn, &changes, work.options(target.table.storage_id)).await?;
+        work.reader.wrote(Counter::Updated, &target.table, changes.len());
+        work.enforce_constraints(&target.table, order.len(), |at| {
+            RowChange::Update(&changes[order[at]].old, &changes[order[at]].row)
+        })
+        .await?;
+    } else {
+        target.delete(txn, &changes, work.options(target.table.storage_id)).await?;
+        work.reader.wrote(Counter::Deleted, &target.table, changes.len());
+        work.enforce_constraints(&target.table, changes.len(), |at| RowChange::Delete(&changes[at].row)).await?;
+    }
+    let rows: Vec<Vec<Datum>> = changes.into_iter().map(|change| change.row).collect();
+    give_back(plan.returning.as_ref(), &rows, work)
+}
+
+/// What the statement makes of these rows.
+fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+    let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
+        let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
+        let (old, env) = (plan.target.kept(&row), work.env(&row));
+        let values: Vec<Datum> = assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
+        for ((at, _), value) in assignments.iter().zip(values) {
+            row[*at] = value;
+        }
+        Ok(Change { old_key, old, row })
+    };
+    rows.into_iter().map(change).collect()
+}
+
+/// The mode in which a statement locks the rows under `keys`. An UPDATE that assigns a key reads them first, to see whether
+/// the value changes.
+async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
+    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return Ok(RowLockMode::KeyWrite) };
+    if !assignments.iter().any(|(at, _)| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at)) {
+        return Ok(RowLockMode::NoKeyWrite);
+    }
+    let seen = Box::pin(seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
+    Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
+}
+
+/// The rows that are to be changed, locked where that is wanted.
+async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+    let Access::Points(points) = &plan.selection.access else {
+        return Err(SqlError::internal("a range was compiled into a write"));
+    };
+    let keys = row_keys(points, &plan.selection, &plan.target, txn, &work.env(&[])).await?;
+    let Some(locking) = work.locking(plan.target.table.storage_id) else {
+        return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
+    };
+    let mode = lock_mode(plan, work, txn, &keys).await?;
+    let lock = |keys: Vec<Bytes>| async move {
+        let rows = match may_violate(plan, work.params) {
+            true => Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?,
+            false => locking.lock(txn, &keys, mode, false).await?,
+        };
+        Ok(keys.into_iter().zip(rows).collect())
+    };
+    locked_rows(&plan.target, &plan.selection, work, txn, keys, (mode, OnLocked::Wait), lock).await
+}
+
+/// Whether the statement is an UPDATE of a table with a CHECK constraint or a partition bound, or assigns NULL to a NOT NULL column.
+fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
+    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return false };
+    !plan.target.checks.is_empty()
+        || table.family.partition.is_some()
+        || assignments.iter().any(|(at, scalar)| !table.columns[*at].nullable && is_null(scalar, params))
+}
+
+/// Whether an expression is NULL for every row.
+fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
+    match scalar {
+        Scalar::Literal(value) => value.is_null(),
+        Scalar::Param(at) => params.get(*at).is_some_and(Datum::is_null),
+        Scalar::Fit(inner, _) => is_null(inner, params),
+        Scalar::Call(_, arguments) => arguments.iter().any(|argument| is_null(argument, params)),
+        _ => false,
+    }
+}
+
+/// Locks the rows of an UPDATE. Before a wait, their new values are computed from the snapshot and checked.
+async fn check_and_lock(
+    plan: &ModifyPlan,
+    work: &Work<'_>,
+    locking: &RowLocking,
+    keys: &[Bytes],
+    mode: RowLockMode,
+) -> SqlResult<Vec<LockedRow>> {
+    let txn = work.reader.txn(plan.target.table.storage_id);
+    let blocked = match locking.try_lock(txn, keys, mode).await? {
+        Ok(rows) => return Ok(rows),
+        Err(blocked) => blocked,
+    };
+    let seen = seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec()).await?;
+    for change in changes_of(plan, work, seen)?.iter().filter(|change| change.old_key <= blocked) {
+        plan.target.check_row(&change.row, work.settings)?;
+    }
+    locking.lock(txn, keys, mode, false).await
+}
+
+/// The rows that the snapshot has under `keys`, as far as the filter lets them through.
+async fn seen_rows(
+    target: &Target,
+    selection: &Selection,
+    work: &Work<'_>,
+    txn: &Txn,
+    keys: Vec<Bytes>,
+) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+    let values = match keys.as_slice() {
+        [] => Vec::new(),
+        [one] => vec![txn.get(one).await?],
+        many => txn.get_many(many).await?,
+    };
+    let mut rows = Vec::with_capacity(keys.len());
+    for (key, value) in keys.into_iter().zip(values) {
+        let Some(value) = value else { continue };
+        let row = target.codec.decode(&key, &value)?;
+        if passes(selection, &work.env(&row))? {
+            rows.push((key, row));
+        }
+    }
+    Ok(rows)
+}
+
+/// The rows under `keys` that the filter lets through, locked by `lock`, as they are now. In a transaction with one snapshot, and
+/// where a filter says more than the keys, only rows of the snapshot are locked: others are not waited for.
+async fn locked_rows<L>(
+    target: &Target,
+    selection: &Selection,
+    work: &Work<'_>,
+    txn: &Txn,
+    mut keys: Vec<Bytes>,
+    (mode, on_locked): (RowLockMode, OnLocked),
+    lock: impl FnOnce(Vec<Bytes>) -> L,
+) -> SqlResult<Vec<(Bytes, Vec<Datum>)>>
+where
+    L: Future<Output = SqlResult<Vec<(Bytes, LockedRow)>>>,
+{
+    let one_snapshot = work.locking.as_ref().is_some_and(|l| l.isolation.keeps_snapshot());
+    if one_snapshot || selection.filter.is_some() {
+        let seen = seen_rows(target, selection, work, txn, keys).await?;
+        keys = seen.into_iter().map(|(key, _)| key).collect();
+    }
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let place = txn.lock_place();
+    let (mut rows, mut unwanted) = (Vec::<(Bytes, _)>::with_capacity(keys.len()), Vec::new());
+    for (asked, mut locked) in lock(keys).await? {
+        let mut key = asked.clone();
+        if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowFate::Same) {
+            // The key may have another row by now than the one that the statement has waited for.
+            unwanted.extend(locked.value.is_some().then(|| asked.clone()));
+            let request = locking.request(mode, on_locked);
+            let followed = Box::pin(txn.follow_row(key, locked, &request)).await;
+            (key, locked) = followed.map_err(|error| lock_error(&target.table, error))?;
+            if locked.fate == RowFate::Untraceable {
+                return Err(moved_away());
+            }
+        }
+        let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
+        let row = target.codec.decode(&key, &value)?;
+        // The filter repeats the conditions of a secondary index, but not those of the primary key.
+        match (selection.index.is_some() || key == asked) && passes(selection, &work.env(&row))? {
+            true => rows.push((key, row)),
+            false => unwanted.push(key),
+        }
+    }
+    unwanted.retain(|key| rows.iter().all(|(kept, _)| kept != key));
+    if !unwanted.is_empty() {
+        txn.unlock_rows(&unwanted, place);
+    }
+    Ok(rows)
+}

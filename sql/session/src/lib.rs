@@ -1,0 +1,57 @@
+//! Sessions: statements in, rows out, with PostgreSQL's rules for transactions, portals and settings.
+//!
+//! ```text
+//!   Gateway (one a node) ── connect ──► Session (one a connection)
+//!      │ plan cache, catalog lease         │ parse, bind, execute, simple
+//!      ▼                                   ▼
+//!   catalog ── descriptors ──►  statement ─┬─► keyplan             a few keys or one range, in the session's task
+//!                                          ├─► planner, executor   all other queries and writes, on the session's thread
+//!                                          └─► ddl, copy           descriptors and bulk rows
+//!                                                ▼
+//!                                          table ─► kv::Txn
+//! ```
+//!
+//! This crate does not frame messages (`server::pgwire`), route keys to regions or commit (`kv`). A feature that is missing
+//! answers SQLSTATE 0A000 with its name.
+
+pub mod advisory;
+pub mod backend;
+pub mod backup;
+pub mod backup_hold;
+mod cancel;
+mod cluster;
+mod config;
+pub mod copy;
+pub mod ddl;
+mod field;
+pub mod gateway;
+pub mod integrity;
+pub mod keyplan;
+pub mod login;
+pub mod notification;
+pub mod notify;
+mod plan;
+pub mod scalar;
+pub mod sequence;
+pub mod session;
+pub mod statement;
+mod statement_statistics;
+mod system_rows;
+pub mod table_locks;
+pub mod thread;
+pub mod work;
+
+pub use cancel::CancelToken;
+pub use catalog::{
+    self,
+    error::{Report, Severity, SqlError, SqlResult, SqlState},
+    planted, types,
+};
+pub use config::{GatewayConfig, Startup};
+pub use field::Field;
+pub use gateway::Gateway;
+pub use login::{Applicant, Proof, Verifier};
+pub use session::{
+    CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
+};
+pub use statement::parse::THREAD_STACK_BYTES;

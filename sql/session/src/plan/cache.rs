@@ -1,0 +1,294 @@
+//! The statements that a gateway's sessions share, so that a known text is neither parsed nor analysed nor planned.
+//!
+//! A statement is found by its text, or in the simple protocol by its shape, which is its text without the literals. In a key plan
+//! all literals are parameters. For the executor only those are that were seen to vary, so `LIMIT 10` and the constant of a partial
+//! index stay known to the planner. An analysed statement is admitted when it comes again, so that one-off statements displace little.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    snapshot::Searched,
+    types::{Datum, FormatSettings, PgType, Text, datetime::DAY_US, text},
+};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
+use crate::statement::{
+    Command,
+    normalise::{self, Literal},
+};
+
+/// Estimated bytes of all entries at most: some thousand statements of an application.
+const MAX_BYTES: usize = 64 << 20;
+/// The trees and the plan of a statement take about so many times the bytes of its entry without them.
+const PLAN_FACTOR: usize = 32;
+/// Bytes of an entry beside its texts.
+const ENTRY_BYTES: usize = 512;
+/// Failed attempts to make parameters of a shape's literals, after which the shape is left alone. Each costs two analyses.
+const MAX_ATTEMPTS: u8 = 3;
+
+/// What a session contributes to the meaning of a statement.
+#[derive(Clone, Copy)]
+pub struct CacheScope<'a> {
+    /// The catalog, with the database, the search path and the user.
+    pub catalog: &'a Arc<CatalogSnapshot>,
+    /// The values of the settings that analysis and constant folding read.
+    pub settings_key: &'a Arc<str>,
+    /// The settings by which literals are read.
+    pub format: &'a FormatSettings,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct Key {
+    text: String,
+    is_shape: bool,
+    /// Of the declared parameters, or of a shape's literals.
+    types: Vec<PgType>,
+    searched: Searched,
+    settings: Arc<str>,
+}
+
+impl CacheScope<'_> {
+    /// `None` for a statement that is not shared.
+    fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<Key> {
+        (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
+            let (searched, settings) = (self.catalog.searched().clone(), Arc::clone(self.settings_key));
+            Key { text: text.into(), is_shape, types, searched, settings }
+        })
+    }
+
+    fn shape_key(&self, sql: &str) -> Option<(Key, Vec<Literal>)> {
+        let shape = normalise::shape(sql)?;
+        let types = shape.literals.iter().map(|literal| literal.literal_type(sql)).collect();
+        Some((self.key(shape.text, true, types)?, shape.literals))
+    }
+
+    /// The values of literals. `None` if one is wrong: the error is reported for the statement as it was written.
+    fn values<'a>(
+        &self,
+        sql: &str,
+        literals: impl Iterator<Item = &'a Literal>,
+        types: &[PgType],
+    ) -> Option<Vec<Datum>> {
+        // Without a time, 'now' and 'today' are errors: the transaction may not have begun yet.
+        let timeless = (self.format.now_us != 0).then(|| FormatSettings { now_us: 0, ..self.format.clone() });
+        let format = timeless.as_ref().unwrap_or(self.format);
+        literals
+            .zip(types)
+            .map(|(literal, pg_type)| text::parse_plain(&Text::from(&*literal.value(sql)), *pg_type, format).ok())
+            .collect()
+    }
+}
+
+#[derive(Default)]
+struct Entry {
+    plan: Option<Arc<StatementPlan>>,
+    /// Of a text: what a prepared statement needs to be analysed again.
+    source: Option<(Command, Arc<Analysis>)>,
+    /// Of a shape: the text of each literal that has always been the same, and `None` for a parameter.
+    constants: Vec<Option<String>>,
+    /// Of a shape: the catalog version for which it was found to have no key plan.
+    no_key_plan_at: Option<u64>,
+    failures: u8,
+}
+
+impl Entry {
+    fn bytes(&self, key: &Key) -> usize {
+        let texts = key.text.len() + self.constants.iter().flatten().map(String::len).sum::<usize>();
+        (ENTRY_BYTES + texts) * if self.plan.is_some() { PLAN_FACTOR } else { 1 }
+    }
+
+    fn valid_plan(&self, catalog: &Arc<CatalogSnapshot>) -> Option<Arc<StatementPlan>> {
+        self.plan.as_ref().filter(|plan| plan.is_valid(catalog)).cloned()
+    }
+}
+
+/// The entries, and their estimated bytes.
+pub(super) struct StatementCache(Mutex<(LruCache<Key, Arc<Entry>>, usize)>);
+
+impl Default for StatementCache {
+    fn default() -> Self {
+        StatementCache(Mutex::new((LruCache::unbounded(), 0)))
+    }
+}
+
+impl StatementCache {
+    fn get(&self, key: &Key) -> Option<Arc<Entry>> {
+        self.0.lock().0.get(key).cloned()
+    }
+
+    fn put(&self, key: Key, entry: Entry) {
+        entry.plan.iter().flat_map(|plan| plan.queries()).for_each(|query| query.share());
+        // Declared first, so that displaced plans are freed after the lock.
+        let mut displaced = Vec::new();
+        let (entries, bytes) = &mut *self.0.lock();
+        *bytes += entry.bytes(&key);
+        let mut replaced = entries.push(key, Arc::new(entry));
+        while let Some((key, entry)) =
+            replaced.take().or_else(|| if *bytes > MAX_BYTES { entries.pop_lru() } else { None })
+        {
+            *bytes -= entry.bytes(&key);
+            displaced.push(entry);
+        }
+    }
+}
+
+impl StatementPlanner {
+    /// A known statement with this very text.
+    pub fn find_text(
+        &self,
+        sql: &str,
+        declared: &[PgType],
+        scope: CacheScope<'_>,
+    ) -> Option<(Arc<StatementPlan>, Command, Arc<Analysis>)> {
+        let entry = self.cache.get(&scope.key(sql, false, declared.to_vec())?)?;
+        let (command, analysis) = entry.source.clone()?;
+        Some((entry.valid_plan(scope.catalog)?, command, analysis))
+    }
+
+    /// Offers a statement that [`Self::find_text`] has not found, before it runs.
+    pub fn offer_text(
+        &self,
+        (sql, command): (&str, &Command),
+        declared: &[PgType],
+        plan: &Arc<StatementPlan>,
+        analysis: &Arc<Analysis>,
+        scope: CacheScope<'_>,
+    ) {
+        let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
+        let entry = match self.cache.get(&key) {
+            None => Entry::default(),
+            Some(known) if known.failures > 0 => return,
+            Some(_) => match analyze_twice([sql, sql], [declared, declared], analysis) {
+                Some([later, now]) if later.is_instance(&[], &now) => {
+                    let source = Some((command.clone(), Arc::clone(analysis)));
+                    Entry { plan: Some(Arc::clone(plan)), source, ..Entry::default() }
+                }
+                _ => Entry { failures: 1, ..Entry::default() },
+            },
+        };
+        self.cache.put(key, entry);
+    }
+
+    /// A known statement of the simple protocol, with the values of the literals that have become its parameters.
+    pub fn find_shape(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
+        let (key, literals) = scope.shape_key(sql)?;
+        let entry = self.cache.get(&key)?;
+        let pairs = || literals.iter().zip(&entry.constants);
+        if pairs()
+            .any(|(literal, known)| known.as_deref().is_some_and(|known| *known != sql[literal.start..literal.end]))
+        {
+            return None;
+        }
+        let plan = entry.valid_plan(scope.catalog)?;
+        let varying = pairs().filter(|(_, known)| known.is_none()).map(|(literal, _)| literal);
+        scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
+    }
+
+    /// Offers a statement that [`Self::find_shape`] has not found.
+    pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
+        let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
+        let (known, version) = (self.cache.get(&key), Some(scope.catalog.version));
+        let kept = known.as_ref().and_then(|known| known.valid_plan(scope.catalog));
+        if kept.as_ref().is_some_and(|kept| matches!(kept.kind, PlanKind::Key(_))) {
+            return;
+        }
+        let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
+        let entry = match (&plan.kind, known) {
+            (PlanKind::Key(_), Some(known)) if known.no_key_plan_at == version => return,
+            (PlanKind::Key(_), _) => {
+                let [text, _] = aligned_texts(sql, &literals);
+                let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
+                Entry { plan, constants: vec![None; literals.len()], no_key_plan_at: version, ..Entry::default() }
+            }
+            (_, None) => Entry { constants: texts.map(|text| Some(text.to_owned())).collect(), ..Entry::default() },
+            (_, Some(known)) => {
+                let constants = Vec::from_iter(
+                    texts.zip(&known.constants).map(|(text, known)| known.clone().filter(|known| known == text)),
+                );
+                let varying = Vec::from_iter(
+                    literals.iter().zip(&constants).filter(|(_, known)| known.is_none()).map(|(literal, _)| *literal),
+                );
+                if varying.is_empty()
+                    || known.failures == MAX_ATTEMPTS
+                    || (kept.is_some() && constants == known.constants)
+                {
+                    return;
+                }
+                match Self::parameterize(sql, &varying, analysis, scope) {
+                    Some(plan) => Entry { plan: Some(Arc::new(plan)), constants, ..Entry::default() },
+                    None => Entry {
+                        plan: kept,
+                        constants: known.constants.clone(),
+                        failures: known.failures + 1,
+                        ..Entry::default()
+                    },
+                }
+            }
+        };
+        self.cache.put(key, entry);
+    }
+
+    /// The statement with parameters for some literals, if its analysis differs in nothing else. That excludes `ORDER BY 1`.
+    fn parameterize(
+        sql: &str,
+        varying: &[Literal],
+        analysis: &Analysis,
+        scope: CacheScope<'_>,
+    ) -> Option<StatementPlan> {
+        let declared = Vec::from_iter(varying.iter().map(|literal| literal.literal_type(sql)));
+        let [general, special] = aligned_texts(sql, varying);
+        let [template, instance] = analyze_twice([&general, &special], [&declared, &[]], analysis)?;
+        let types = &template.parameter_types;
+        if template.has_domain_parameters || !types.iter().all(|pg_type| has_plain_input(*pg_type)) {
+            return None;
+        }
+        let values = template.parameters(&scope.values(sql, varying.iter(), types)?).ok()?;
+        template.is_instance(&values, &instance).then(|| StatementPlan::query(template, &analysis.catalog).ok())?
+    }
+}
+
+/// The body of DO is compiled for each run, as in PostgreSQL.
+fn is_shareable(plan: &StatementPlan) -> bool {
+    plan.as_of.is_none()
+        && match &plan.kind {
+            PlanKind::Query(statement) => statement.tag != Some("DO"),
+            kind => matches!(kind, PlanKind::Key(_)),
+        }
+}
+
+/// Analyses two texts, the first as of another day and time. Their trees then differ where they have a literal such as `'today'`.
+fn analyze_twice(
+    texts: [&str; 2],
+    declared: [&[PgType]; 2],
+    Analysis { catalog, facts }: &Analysis,
+) -> Option<[QueryStatement; 2]> {
+    let later = pg::Facts { transaction_start: facts.transaction_start + 182 * DAY_US + DAY_US / 7, ..facts.clone() };
+    let first = QueryStatement::analyze(texts[0], catalog, declared[0], &later).ok()?;
+    Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
+}
+
+/// A literal of the type is read as a parameter is. It names no object, and can have no `'now'` inside.
+fn has_plain_input(pg_type: PgType) -> bool {
+    use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
+    match pg_type.row().category {
+        'A' => matches!(pg_type.oid(), INT4_ARRAY | INT8_ARRAY | TEXT_ARRAY),
+        category => "BDEINSTU".contains(category) && !pg_type.is_named() && pg_type != PgType::Bpchar,
+    }
+}
+
+/// The text with parameters for these literals, and the text itself. Blanks make all tokens of both start at the same bytes.
+fn aligned_texts(sql: &str, literals: &[Literal]) -> [String; 2] {
+    let (mut texts, mut copied) = ([String::new(), String::new()], 0);
+    for (number, literal) in (1..).zip(literals) {
+        let tokens = [&*format!("${number}"), &sql[literal.start..literal.end]];
+        let width = tokens[0].len().max(tokens[1].len()) + 1;
+        for (text, token) in texts.iter_mut().zip(tokens) {
+            text.extend([&sql[copied..literal.start], " ", token, &" ".repeat(width - token.len())]);
+        }
+        copied = literal.end;
+    }
+    texts.map(|text| text + &sql[copied..])
+}

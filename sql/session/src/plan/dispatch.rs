@@ -1,0 +1,246 @@
+//! Decides how a parsed statement runs: by a key plan, by the executor, or as a command.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use catalog::{
+    CatalogSnapshot,
+    access::SequenceUse,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    table_locks::Mode,
+    types::{PgType, values},
+};
+use sqlparser::ast::Statement;
+
+use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache};
+use crate::{
+    field::Field,
+    keyplan::{KeyPlan, ModifyPlan, compile},
+    scalar::{Refusal, StatementInputs},
+    statement::{Command, locate::locate, parse_one},
+};
+
+/// Chooses how statements run, and keeps those that a gateway's sessions share.
+#[derive(Default)]
+pub struct StatementPlanner {
+    pub(super) cache: StatementCache,
+    runs: AtomicU64,
+}
+
+impl StatementPlanner {
+    /// How often a statement was compiled or planned. Stays flat while known statements run.
+    pub fn runs(&self) -> u64 {
+        self.runs.load(Ordering::Relaxed)
+    }
+
+    /// Adds one to [`Self::runs`].
+    pub fn count_run(&self) {
+        self.runs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The key plan of a text whose literals have become parameters of these types.
+    pub(super) fn compile_shape(
+        &self,
+        text: &str,
+        types: &[PgType],
+        catalog: &CatalogSnapshot,
+    ) -> Option<StatementPlan> {
+        // With parameters in places that want literals it may not even parse.
+        let Ok(Command::Sql(statement)) = parse_one(text) else { return None };
+        self.count_run();
+        let compiled = compile::compile(&statement, catalog, StatementInputs::new(types, None)).ok()?;
+        let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
+        let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
+        (fits && !fires(&plan, catalog) && !shows_names(&plan) && check_materialized(&plan, catalog).is_ok())
+            .then_some(plan)
+    }
+
+    /// Plans a parsed statement.
+    pub fn plan(
+        &self,
+        sql: &str,
+        command: &Command,
+        catalog: &Arc<CatalogSnapshot>,
+        options: PlanOptions<'_>,
+    ) -> SqlResult<StatementPlan> {
+        let statement = match command {
+            Command::Empty => return Ok(StatementPlan::plain(PlanKind::Empty)),
+            Command::Copy(copy) => return Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
+            Command::Utility(_) => return Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
+            Command::Define(tag) => return Ok(StatementPlan::plain(PlanKind::Define(tag))),
+            Command::CreateAs(create) => {
+                let placed = |error: SqlError| error.shifted(create.query_at as u32);
+                let command = parse_one(&create.query).map_err(placed)?;
+                let query = self.plan(&create.query, &command, catalog, options).map_err(placed)?;
+                let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
+                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+            }
+
+            Command::Fetch(fetch) => return Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
+            Command::Declare(declare) => {
+                let cursor = &declare.cursor;
+                let query = self.plan(&cursor.query, &declare.query, catalog, options);
+                let query = query.map_err(|error| error.shifted(cursor.query_at as u32))?;
+                check_cursor(cursor, &query)?;
+                // Its parameters are the query's.
+                let plan = StatementPlan::plain(PlanKind::Declare(Arc::clone(declare)));
+                return Ok(StatementPlan { param_types: query.param_types, ..plan });
+            }
+            Command::Explain(explain) => {
+                let mut plan = StatementPlan::plain(PlanKind::Explain(Arc::clone(explain)));
+                let inner = &explain.inner;
+                if pg::first_parameter(&inner.sql).is_some() {
+                    let query = self.plan(&inner.sql, &inner.command, catalog, options);
+                    plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
+                }
+                let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
+                return Ok(StatementPlan { fields: Some(fields), ..plan });
+            }
+            Command::Prepare(prepare) => return Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
+            Command::AsOf(moment, statement, text) => {
+                let plan = self.plan(text, &Command::Sql(Arc::clone(statement)), catalog, options)?;
+                return Ok(StatementPlan { as_of: Some(Arc::clone(moment)), ..plan });
+            }
+            Command::Rows => {
+                return self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql));
+            }
+            Command::Sql(statement) => statement,
+        };
+        match &**statement {
+            Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
+                self.data(sql, statement, catalog, options).map_err(|error| locate(error, sql))
+            }
+            Statement::Merge(_) => self.analyze(sql, catalog, options, None),
+            _ => Ok(StatementPlan::plain(PlanKind::Command(Arc::clone(statement)))),
+        }
+    }
+
+    fn data(
+        &self,
+        sql: &str,
+        statement: &Arc<Statement>,
+        catalog: &Arc<CatalogSnapshot>,
+        options: PlanOptions<'_>,
+    ) -> SqlResult<StatementPlan> {
+        self.count_run();
+        let inputs = |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.facts)));
+        match compile::compile(statement, catalog, inputs(options.declared)) {
+            Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
+                let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
+                check_materialized(&plan, catalog)?;
+                let needs_executor = fires(&plan, catalog) || shows_names(&plan);
+                return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
+            }
+            Err(Refusal::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
+            Ok(_) | Err(Refusal::Unknown) => {}
+        }
+        self.analyze(sql, catalog, options, None)
+    }
+
+    /// Analyses a statement for the executor. `refused` is why it has no key plan, which is reported if the analysis answers 0A000.
+    pub fn analyze(
+        &self,
+        sql: &str,
+        catalog: &Arc<CatalogSnapshot>,
+        options: PlanOptions<'_>,
+        refused: Option<SqlError>,
+    ) -> SqlResult<StatementPlan> {
+        if let Some(error) = refused.as_ref().filter(|error| !may_be_unknown(error)) {
+            return Err(error.clone());
+        }
+        let plan =
+            QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
+                // Key plans know no system tables.
+                Some(refused)
+                    if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
+                        && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
+                {
+                    refused
+                }
+                _ => error,
+            })?;
+        let plan = StatementPlan::query(plan, catalog)?;
+        check_materialized(&plan, catalog).map(|()| plan)
+    }
+}
+
+/// The user's privileges on the whole table cover a key plan. Columns, policies and refusals are left to the executor.
+fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
+    if catalog.is_superuser() {
+        return true;
+    }
+    let table = &plan.target().table;
+    let needed = match plan {
+        KeyPlan::Read(_) if !plan.locks() => acl::SELECT,
+        KeyPlan::Insert(insert) => {
+            let may_draw = |sequence: &_| catalog.check_sequence(sequence, SequenceUse::Next(&[table.id])).is_ok();
+            if !insert.draws.iter().flatten().all(|sequence| may_draw(sequence)) {
+                return false;
+            }
+            acl::INSERT | if insert.returning.is_some() { acl::SELECT } else { 0 }
+        }
+        KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => acl::SELECT | acl::DELETE,
+        KeyPlan::Read(_) | KeyPlan::Modify(_) => acl::SELECT | acl::UPDATE,
+    };
+    catalog.has_whole(table, needed)
+}
+
+/// 42809 for changes of a materialized view.
+fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let tables = plan.tables.iter().filter_map(|(id, mode)| Some((catalog.by_id(*id)?, *mode)));
+    for (table, mode) in tables {
+        match table.family.materialized {
+            Some(_) if mode >= Mode::RowExclusive => table.check_changeable()?,
+            Some(_) if mode == Mode::RowShare || (matches!(plan.kind, PlanKind::Key(_)) && plan.locks_rows()) => {
+                let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
+                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// It changes rows of a table that has triggers or rules, or one that foreign keys lead to has some: those are the executor's.
+fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
+    let inserts = match &plan.kind {
+        PlanKind::Key(plan) => matches!(**plan, KeyPlan::Insert(_)),
+        _ => false,
+    };
+    let computes = |id: u32| {
+        catalog.has_rules(id) || if inserts { catalog.computes_rows(id) } else { catalog.computes_changes(id) }
+    };
+    plan.writes && plan.tables.iter().any(|(id, mode)| *mode >= Mode::RowExclusive && computes(*id))
+}
+
+/// Checks the query of a cursor. 0A000 for one that changes rows, and for rows that are locked and kept.
+fn check_cursor(cursor: &pg::Declare, query: &StatementPlan) -> SqlResult<()> {
+    let refused = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    if query.changes_rows() {
+        return Err(refused("DECLARE CURSOR must not contain data-modifying statements in WITH"));
+    }
+    if query.locks_rows() && cursor.hold {
+        return Err(refused("DECLARE CURSOR WITH HOLD ... FOR UPDATE is not supported")
+            .with_detail("Holdable cursors must be READ ONLY."));
+    }
+    if query.locks_rows() && cursor.scroll == Some(true) {
+        return Err(refused("DECLARE SCROLL CURSOR ... FOR UPDATE is not supported")
+            .with_detail("Scrollable cursors must be READ ONLY."));
+    }
+    Ok(())
+}
+
+/// The error of a key plan may come from a limit of key plans, and not from the statement.
+fn may_be_unknown(error: &SqlError) -> bool {
+    let state = error.sqlstate.0;
+    // Of a value that does not fit only the executor says where it stands.
+    ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
+}
+
+/// True when the result has a column of `regclass` or its kin. Only the executor knows the names of objects.
+fn shows_names(plan: &StatementPlan) -> bool {
+    plan.fields.iter().flat_map(|fields| fields.iter()).any(|field| field.column_type.pg_type.is_named())
+}

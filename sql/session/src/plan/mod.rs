@@ -1,0 +1,275 @@
+//! How a client's statement runs: by a key plan, by the executor, or as a command of the session.
+
+mod cache;
+mod dispatch;
+mod query_statement;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    snapshot::Actor,
+    table_locks::Mode,
+    types::{ColumnType, PgType},
+};
+use executor::plan_cache::CachedQuery;
+use sqlparser::ast::Statement;
+
+use crate::{
+    field::Field,
+    keyplan::{KeyPlan, ModifyPlan},
+    statement::{CopyStatement, DeclareStatement, ExplainStatement, Moment, PrepareStatement},
+};
+
+pub use cache::CacheScope;
+pub use dispatch::StatementPlanner;
+pub use query_statement::QueryStatement;
+
+/// How a statement is run.
+#[derive(Clone, Debug)]
+pub enum PlanKind {
+    /// Nothing.
+    Empty,
+    /// By key.
+    Key(Arc<KeyPlan>),
+    /// By the executor.
+    Query(Arc<QueryStatement>),
+    /// By the session itself: transactions, settings, DDL.
+    Command(Arc<Statement>),
+
+    /// A statement about views, types, functions …; its tag.
+    Define(&'static str),
+    /// CREATE TABLE AS.
+    CreateAs(Arc<pg::ddl::CreateTableAs>),
+    /// COPY.
+    Copy(Arc<CopyStatement>),
+    /// DECLARE.
+    Declare(Arc<DeclareStatement>),
+    /// EXPLAIN.
+    Explain(Arc<ExplainStatement>),
+    /// PREPARE.
+    Prepare(Arc<PrepareStatement>),
+    /// FETCH and MOVE.
+    Fetch(Arc<pg::Fetch>),
+    /// DDL and other statements that run themselves.
+    Utility,
+}
+
+/// A statement and how it is run against one version of the catalog.
+#[derive(Clone, Debug)]
+pub struct StatementPlan {
+    /// How.
+    pub kind: PlanKind,
+    /// [`CatalogSnapshot::plan_version`] of what it was planned for; 0 when it does not depend on it.
+    pub version: u64,
+    /// The user that it was planned for.
+    pub actor: Actor,
+    /// Types of the client's parameters.
+    pub param_types: Vec<PgType>,
+    /// The result's columns; `None` when it has none.
+    pub fields: Option<Arc<[Field]>>,
+    /// Ids of the tables it reads or writes, and how they are locked.
+    pub tables: Vec<(u32, Mode)>,
+    /// It changes rows.
+    pub writes: bool,
+    /// Some of its functions do more than compute, or give another value each time.
+    pub volatile: bool,
+    /// It reads what was so then.
+    pub as_of: Option<Arc<Moment>>,
+    /// What foreign keys and deferrable constraints want of a key plan.
+    pub linked: Linked,
+}
+
+/// What a session gives to the analysis of a statement.
+#[derive(Clone, Copy, Debug)]
+pub struct PlanOptions<'a> {
+    /// The types that the client has given to the first parameters.
+    pub declared: &'a [PgType],
+    /// The settings and the time by which literals are read.
+    pub facts: &'a pg::Facts,
+}
+
+/// What a statement's names and literals were resolved with.
+#[derive(Debug)]
+pub struct Analysis {
+    /// The catalog, with the search path and the user.
+    pub catalog: Arc<CatalogSnapshot>,
+    /// The settings and the time.
+    pub facts: pg::Facts,
+}
+
+/// What foreign keys and deferrable constraints want of a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Linked {
+    /// Nothing.
+    No,
+    /// Its new rows are looked at in the end: for their parents, for values that they must not share.
+    NewRows,
+    /// It may change or remove keys: its rows are locked before it changes them, and looked at in the end.
+    Keys,
+}
+
+impl Linked {
+    /// Of an UPDATE of these columns.
+    fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
+        // Generated columns change with the columns that they are computed from.
+        let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
+        let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
+        let own = table.foreign_keys.iter().any(|key| key.columns.iter().any(|at| assigned.contains(at)));
+        let unique = table.indexes.iter().filter(|index| index.unique);
+        let keys =
+            table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
+        // The key of a row is what a check that waits for COMMIT finds it by.
+        let shared = table.indexes.iter().filter(|index| index.is_deferrable());
+        let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
+        let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
+        if linked { Linked::Keys } else { Linked::No }
+    }
+    fn inserting(table: &TableDescriptor) -> Self {
+        if table.checks_new_rows() { Linked::NewRows } else { Linked::No }
+    }
+    fn deleting(table: &TableDescriptor) -> Self {
+        if table.family.referrers.is_empty() { Linked::No } else { Linked::Keys }
+    }
+    fn of_key_plan(plan: &KeyPlan) -> Self {
+        let table = &plan.target().table;
+        match plan {
+            KeyPlan::Read(_) => Linked::No,
+            KeyPlan::Insert(_) => Self::inserting(table),
+            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::deleting(table),
+            KeyPlan::Modify(ModifyPlan { assignments: Some(assignments), .. }) => {
+                Self::updating(table, &assignments.iter().map(|(at, _)| *at).collect::<Vec<_>>())
+            }
+        }
+    }
+
+    /// The tables that a statement on `table` uses beside those it reads.
+    fn reached(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+        match self {
+            Linked::No => vec![(table, mode)],
+            Linked::NewRows => catalog.reached_by_insert(table),
+            Linked::Keys => catalog.reached_from(table),
+        }
+    }
+}
+
+impl StatementPlan {
+    pub(crate) fn plain(kind: PlanKind) -> Self {
+        StatementPlan {
+            kind,
+            version: 0,
+            actor: Actor::default(),
+            param_types: Vec::new(),
+            fields: None,
+            tables: Vec::new(),
+            writes: false,
+            volatile: false,
+            linked: Linked::No,
+            as_of: None,
+        }
+    }
+
+    fn key(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
+        let linked = Linked::of_key_plan(&plan);
+        let table = plan.target().table.id;
+        let mode = match (plan.writes(), plan.locks()) {
+            (true, _) => Mode::RowExclusive,
+            (false, true) => Mode::RowShare,
+            (false, false) => Mode::AccessShare,
+        };
+        StatementPlan {
+            fields: plan.projection().map(|projection| projection.fields.clone().into()),
+            tables: linked.reached(table, mode, catalog),
+            writes: plan.writes() || plan.locks(),
+            // Those it has are stable: it meets no others.
+            volatile: false,
+            kind: PlanKind::Key(Arc::new(plan)),
+            version: catalog.plan_version(),
+            actor: catalog.searched().actor,
+            param_types,
+            linked,
+            ..StatementPlan::plain(PlanKind::Empty)
+        }
+    }
+
+    /// Of a statement for the executor.
+    pub fn query(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<Self> {
+        let has_effects =
+            |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::own::is_sessions);
+        Ok(StatementPlan {
+            fields: statement.fields()?,
+            tables: statement.queries.iter().flat_map(|query| &query.tables).copied().collect(),
+            writes: statement.queries.iter().any(|query| query.writes || query.locks_rows),
+            volatile: statement.queries.iter().any(has_effects),
+            param_types: statement.parameter_types.clone(),
+            version: catalog.plan_version(),
+            actor: catalog.searched().actor,
+            ..StatementPlan::plain(PlanKind::Query(Arc::new(statement)))
+        })
+    }
+
+    /// What the executor runs for it.
+    pub fn queries(&self) -> &[Arc<CachedQuery>] {
+        if let PlanKind::Query(statement) = &self.kind { &statement.queries } else { &[] }
+    }
+
+    /// The table locks that it takes before it is planned.
+    pub fn locks(&self) -> &[(u32, Mode)] {
+        if let PlanKind::Query(statement) = &self.kind { &statement.locks } else { &self.tables }
+    }
+
+    /// Whether it may run against `catalog`, for that catalog's user.
+    pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
+        (self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor)
+            || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
+    }
+
+    /// The oids of the relations and functions that the statement names.
+    pub fn dependencies(&self) -> BTreeSet<u32> {
+        match &self.kind {
+            PlanKind::Key(plan) => BTreeSet::from([pg::oids::oid_of(plan.target().table.id)]),
+            _ => self.queries().iter().flat_map(|query| query.statement().named_objects()).collect(),
+        }
+    }
+
+    /// 42501 when the plan's user may not run it. A key plan is only made for a user who may.
+    pub fn check_privileges(&self) -> SqlResult<()> {
+        Ok(self.queries().iter().try_for_each(|query| query.statement().check_privileges())?)
+    }
+
+    /// The result looks the same: as many columns, of the same names and types.
+    pub fn same_result(&self, other: &StatementPlan) -> bool {
+        fn columns(plan: &StatementPlan) -> Option<Vec<(&str, ColumnType)>> {
+            plan.fields.as_ref().map(|fields| fields.iter().map(|field| (&*field.name, field.column_type)).collect())
+        }
+        columns(self) == columns(other)
+    }
+
+    /// It changes rows, by itself or in WITH.
+    pub fn changes_rows(&self) -> bool {
+        match &self.kind {
+            PlanKind::Key(plan) => plan.writes(),
+            _ => self.queries().iter().any(|query| query.writes),
+        }
+    }
+
+    /// It locks the rows that it gives.
+    pub fn locks_rows(&self) -> bool {
+        match &self.kind {
+            PlanKind::Key(plan) => plan.locks(),
+            _ => self.queries().iter().any(|query| query.locks_rows),
+        }
+    }
+
+    /// A key plan has met a value that it has no form for: a numeric of more than 38 digits.
+    pub fn may_be_wider(&self, error: &SqlError) -> bool {
+        matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
+    }
+
+    /// COMMIT and ROLLBACK, also to a savepoint: allowed in a failed transaction.
+    pub fn ends_transaction(&self) -> bool {
+        matches!(&self.kind, PlanKind::Command(statement)
+            if matches!(**statement, Statement::Commit { .. } | Statement::Rollback { .. }))
+    }
+}

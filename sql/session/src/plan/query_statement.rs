@@ -1,0 +1,175 @@
+//! A client's statement that the executor runs: a query, a write, CALL or DO.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult},
+    learned,
+    name::quoted,
+    names,
+    system::oids,
+    table_locks::Mode,
+    types::{ColumnType, Datum, PgType, values},
+};
+use executor::plan_cache::{CachedQuery, ValidCatalog};
+use pg::{Kind, Names, Statement, Value, WriteKind};
+
+use crate::field::Field;
+
+/// An analysed statement of a client.
+#[derive(Debug, Default)]
+pub struct QueryStatement {
+    /// What runs, in order: the statement itself, or what rules have made of it (manual, 41.4).
+    pub queries: Vec<Arc<CachedQuery>>,
+    /// The position of the query whose rows and count the client gets. `None`: rules have left nothing of the statement.
+    pub main: Option<usize>,
+    /// The command tag of CALL and DO.
+    pub tag: Option<&'static str>,
+    /// What the client has asked to write.
+    pub write_kind: Option<WriteKind>,
+    /// Why rules keep COPY from running it.
+    pub no_copy: Option<SqlError>,
+    /// The types of the parameters.
+    pub parameter_types: Vec<PgType>,
+    /// The constraints of a domain apply to some parameter.
+    pub has_domain_parameters: bool,
+    /// The table locks of all queries, without those that only their plans know.
+    pub locks: Vec<(u32, Mode)>,
+    /// The text from which the analyser's catalog was chosen, and that catalog.
+    pub(super) names: (String, Arc<Names>),
+    valid_for: ValidCatalog,
+}
+
+fn unsupported() -> SqlError {
+    SqlError::unsupported("such a statement")
+}
+
+impl QueryStatement {
+    /// Analyses the text of one statement. `declared` are the types that the client has given to its first parameters.
+    pub fn analyze(
+        sql: &str,
+        catalog: &Arc<CatalogSnapshot>,
+        declared: &[PgType],
+        facts: &pg::Facts,
+    ) -> SqlResult<Self> {
+        let located = |error| SqlError::located(error, sql);
+        let mut parsed = pg::parse(sql).map_err(located)?;
+        let (Some(parsed), true) = (parsed.pop(), parsed.is_empty()) else { return Err(unsupported()) };
+        // A client may declare a parameter with a type that the text does not name.
+        let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
+        let naming = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
+        let names = names::of(&naming, catalog)?;
+        let declared =
+            Vec::from_iter(declared.iter().map(|known| if *known == PgType::Unknown { 0 } else { known.oid() }));
+        let mut this =
+            QueryStatement { names: (naming, Arc::clone(&names)), write_kind: parsed.write_kind(), ..Self::default() };
+        let mut types = Vec::new();
+        let statements = match parsed.kind() {
+            // The body of DO becomes a function that only this statement knows.
+            Kind::Code => {
+                let mut names = Arc::unwrap_or_clone(names);
+                let call = pg::parse(&names.add_code(&parsed)?)?.pop().ok_or_else(unsupported)?;
+                this.tag = Some("DO");
+                vec![(Statement::new(&call, Arc::new(names), &[], false, facts)?, true)]
+            }
+            Kind::Rows => {
+                match Statement::by_rules(&parsed, Arc::clone(&names), &declared, true, facts).map_err(located)? {
+                    Some((products, original_types, no_copy)) => {
+                        (types, this.no_copy) = (original_types, no_copy.map(SqlError::from));
+                        products
+                    }
+                    None => {
+                        this.tag = parsed.is_call().then_some("CALL");
+                        vec![(Statement::new(&parsed, names, &declared, true, facts).map_err(located)?, true)]
+                    }
+                }
+            }
+            _ => return Err(unsupported()),
+        };
+        for (statement, is_main) in statements {
+            if statement.parameters().len() > types.len() || types.contains(&0) {
+                types = statement.parameters().to_vec();
+            }
+            this.main = is_main.then_some(this.queries.len()).or(this.main);
+            let query = CachedQuery::new(statement, sql.into(), catalog)?;
+            this.locks.extend(&query.locks);
+            this.queries.push(query);
+        }
+        this.has_domain_parameters = types.iter().any(|oid| catalog.has_domain(*oid));
+        let known = types.into_iter().map(PgType::from_oid).collect::<Option<_>>();
+        this.parameter_types = known.ok_or_else(|| SqlError::unsupported("a parameter of such a type"))?;
+        Ok(this)
+    }
+
+    /// The query of a cursor that a function has opened.
+    pub fn of_cursor(query: Arc<CachedQuery>) -> Self {
+        QueryStatement { queries: vec![query], main: Some(0), ..Self::default() }
+    }
+
+    /// The query whose rows and count the client gets.
+    pub fn main_query(&self) -> Option<&Arc<CachedQuery>> {
+        self.queries.get(self.main?)
+    }
+
+    /// Its rows can be computed as the client asks for them. Any other statement runs to its end first.
+    pub fn is_streamed(&self) -> bool {
+        self.tag.is_none() && self.write_kind.is_none() && matches!(&self.queries[..], [query] if !query.writes)
+    }
+
+    /// The values of its parameters.
+    pub fn parameters(&self, params: &[Datum]) -> SqlResult<Vec<Value>> {
+        params.iter().zip(&self.parameter_types).map(|(datum, to)| values::value(datum, to.plain())).collect()
+    }
+
+    /// Whether an analysis against `catalog` would give the same statement.
+    pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
+        let (text, names) = &self.names;
+        self.queries.first().is_some_and(|first| Arc::ptr_eq(first.catalog(), catalog))
+            || self.valid_for.check(catalog, || {
+                !self.queries.is_empty()
+                    && self.queries.iter().all(|query| query.is_valid(catalog))
+                    && names::of(text, catalog).is_ok_and(|now| Arc::ptr_eq(&now, names))
+            })
+    }
+
+    /// Whether this statement with `values` for its parameters is `other`; see [`Statement::is_instance`].
+    pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
+        Arc::ptr_eq(&self.names.1, &other.names.1)
+            && matches!((&self.queries[..], &other.queries[..]), ([own], [other]) if own.statement().is_instance(values, other.statement()))
+    }
+
+    /// The result's columns; `None` when it has no result.
+    pub(super) fn fields(&self) -> SqlResult<Option<Arc<[Field]>>> {
+        let has_result = |query: &&Arc<CachedQuery>| match &query.statement().query().write {
+            Some(write) => write.returning.is_some(),
+            None => self.tag.is_none() || query.column_types.iter().any(|oid| *oid != pg::oid::VOID),
+        };
+        let Some(query) = self.main_query().filter(has_result) else { return Ok(None) };
+        query
+            .statement()
+            .columns()
+            .into_iter()
+            .map(|column| field(column, query.catalog()))
+            .collect::<SqlResult<_>>()
+            .map(Some)
+    }
+}
+
+fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
+    // To a client the row type of a table or a view is `record`, and so is a composite type that contains one.
+    let is_known = pg::oids::object_of(column.oid).is_none() || learned::row(column.oid).is_some();
+    let record =
+        || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });
+    let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(unsupported)?;
+    let origin = column.origin.and_then(|(oid, at)| {
+        let table = catalog.by_id(pg::oids::id_of(oid)?)?;
+        Some((oids::of(table.id), i16::try_from(table.visible().nth(at)?.1.id).ok()?))
+    });
+    let (table_oid, column_id) = origin.unwrap_or_default();
+    Ok(Field {
+        table_oid,
+        column_id,
+        ..Field::computed(column.name, ColumnType { pg_type, type_mod: column.type_mod })
+    })
+}

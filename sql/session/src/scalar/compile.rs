@@ -1,0 +1,471 @@
+//! sqlparser's expressions to [`Scalar`]s. The compiler decides which expressions are admitted, and `pg` what their types are. PURE.
+
+use std::fmt::Display;
+
+use catalog::{
+    CatalogSnapshot, Sequence, TableDescriptor,
+    error::{SqlError, SqlState},
+    system::oids,
+    types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
+};
+use pg::CastContext;
+use sqlparser::ast::{
+    BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, UnaryOperator,
+    Value,
+};
+
+use super::{Env, Function, Scalar};
+use crate::statement::{identifier::folded, type_names};
+
+/// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
+const MAX_DEPTH: usize = 64;
+/// Highest number of a parameter, as the protocol counts them in 16 bits.
+const MAX_PARAMS: usize = u16::MAX as usize;
+
+/// Why an expression was not compiled.
+#[derive(Debug)]
+pub enum Refusal {
+    /// It is none of those known here: the general way may know it.
+    Unknown,
+    /// It is wrong on every way.
+    Error(SqlError),
+}
+
+impl Refusal {
+    /// The error where no other way takes the expression: 0A000 names `what`.
+    pub fn into_error(self, what: impl Display) -> SqlError {
+        match self {
+            Refusal::Error(error) => error,
+            Refusal::Unknown => SqlError::unsupported(what.to_string()),
+        }
+    }
+}
+
+impl From<SqlError> for Refusal {
+    fn from(error: SqlError) -> Self {
+        Refusal::Error(error)
+    }
+}
+
+/// A compiled expression and its type.
+#[derive(Clone, Debug)]
+pub struct Typed {
+    /// The expression.
+    pub scalar: Scalar,
+    /// Its type; `Unknown` for a string literal or NULL that nothing has given a type.
+    pub column_type: ColumnType,
+}
+
+/// How a statement takes values in: the types of its parameters, declared or inferred, and the settings for its literals.
+#[derive(Clone, Debug, Default)]
+pub struct StatementInputs {
+    types: Vec<PgType>,
+    /// What literals are read with. `None`: those that depend on a session are read at each run.
+    settings: Option<FormatSettings>,
+}
+
+impl StatementInputs {
+    /// From what the client said; `Unknown` is "find out".
+    pub fn new(declared: &[PgType], settings: Option<FormatSettings>) -> Self {
+        StatementInputs { types: declared.to_vec(), settings }
+    }
+    /// The type of a parameter so far.
+    fn get(&mut self, at: usize) -> PgType {
+        if self.types.len() <= at {
+            self.types.resize(at + 1, PgType::Unknown);
+        }
+        self.types[at]
+    }
+    /// The types found. Refused when no place has given a parameter its type: the executor reports that.
+    pub fn finish(self) -> Result<Vec<PgType>, Refusal> {
+        if self.types.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.types) }
+    }
+}
+
+/// Compiles the expressions of one statement.
+pub struct Compiler<'a> {
+    /// The table whose columns may be named, and its alias.
+    table: Option<(&'a TableDescriptor, String)>,
+    /// Parameters.
+    pub params: StatementInputs,
+    /// Where nextval may be called: what is drawn for a row, in this order, stands in the place of the row.
+    draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
+    depth: usize,
+}
+
+type Compiled = Result<Typed, Refusal>;
+
+fn typed(scalar: Scalar, column_type: impl Into<ColumnType>) -> Typed {
+    Typed { scalar, column_type: column_type.into() }
+}
+
+/// Whether the value of a literal may depend on TimeZone, DateStyle, IntervalStyle or the clock. A date that begins with its year does not.
+fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
+    match pg_type {
+        PgType::Date | PgType::Timestamp => literal.bytes().take_while(u8::is_ascii_digit).count() != 4,
+        other => other == PgType::TimestampTz || !other.is_known(),
+    }
+}
+
+impl<'a> Compiler<'a> {
+    /// For expressions without columns.
+    pub fn new(params: StatementInputs) -> Self {
+        Compiler { table: None, params, draws: None, depth: 0 }
+    }
+    /// For expressions without columns that may draw from sequences.
+    pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
+        Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
+    }
+    /// What has been drawn since the last call.
+    pub fn take_draws(&mut self) -> Vec<Sequence> {
+        self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
+    }
+    /// The next value of a sequence, which belongs to the row.
+    pub fn draw(&mut self, sequence: u32) -> Compiled {
+        let Some((catalog, draws)) = &mut self.draws else { return Err(Refusal::Unknown) };
+        let Some(sequence) = catalog.sequence(sequence) else {
+            return Err(SqlError::undefined_table(&sequence.to_string()).into());
+        };
+        draws.push(Sequence::clone(sequence));
+        Ok(typed(Scalar::Column(draws.len() - 1), PgType::Int8))
+    }
+    /// For expressions over rows of `table`, which the statement calls `alias`.
+    pub fn over(table: &'a TableDescriptor, alias: Option<String>, params: StatementInputs) -> Self {
+        let alias = alias.unwrap_or_else(|| table.name.clone());
+        Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
+    }
+
+    /// An expression that something is computed of. The types without a datum of their own are the executor's.
+    fn operand(&mut self, expr: &Expr) -> Compiled {
+        let typed = self.expr(expr)?;
+        let pg_type = typed.column_type.pg_type;
+        if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(Refusal::Unknown) }
+    }
+
+    /// An expression whose type is whatever it is.
+    pub fn expr(&mut self, expr: &Expr) -> Compiled {
+        if self.depth == MAX_DEPTH {
+            return Err(Refusal::Unknown);
+        }
+        self.depth += 1;
+        let compiled = self.any(expr);
+        self.depth -= 1;
+        compiled
+    }
+
+    fn any(&mut self, expr: &Expr) -> Compiled {
+        match expr {
+            Expr::Nested(inner) => self.expr(inner),
+            Expr::Value(value) => self.value(&value.value),
+            Expr::Identifier(name) => self.column(None, name),
+            Expr::CompoundIdentifier(parts) => match parts.as_slice() {
+                [table, name] => self.column(Some(table), name),
+                _ => Err(Refusal::Unknown),
+            },
+            Expr::UnaryOp { op, expr } => self.unary(op, expr),
+            Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Expr::IsNull(input) => Ok(typed(self.is_null(input)?, PgType::Bool)),
+            Expr::IsNotNull(input) => Ok(typed(Scalar::Not(Box::new(self.is_null(input)?)), PgType::Bool)),
+            Expr::Between { expr, negated: false, low, high } => {
+                let above = self.binary(expr, &BinaryOperator::GtEq, low)?;
+                let below = self.binary(expr, &BinaryOperator::LtEq, high)?;
+                Ok(typed(Scalar::And(Box::new(above.scalar), Box::new(below.scalar)), PgType::Bool))
+            }
+            Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
+                let to = type_names::column_type(data_type).map_err(|_| Refusal::Unknown)?;
+                self.cast(expr, to)
+            }
+            Expr::Function(function) => self.function(function),
+            _ => Err(Refusal::Unknown),
+        }
+    }
+
+    /// IS NULL gives a parameter no type.
+    fn is_null(&mut self, input: &Expr) -> Result<Scalar, Refusal> {
+        let Typed { scalar, column_type } = self.expr(input)?;
+        let is_untyped = matches!(scalar, Scalar::Param(_)) && column_type.pg_type == PgType::Unknown;
+        if is_untyped { Err(Refusal::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
+    }
+
+    /// An item of a select list: text, if it has no type of its own.
+    pub fn result(&mut self, expr: &Expr) -> Compiled {
+        self.expected(expr, PgType::Text)
+    }
+
+    /// An expression as it is stored into a column of type `to`. 42804 when that needs a written cast.
+    pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
+        let input = self.expected(expr, to.pg_type)?;
+        assignment(input, to, column)
+    }
+
+    /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
+    fn expected(&mut self, expr: &Expr, to: PgType) -> Compiled {
+        // Only the executor knows the names of objects, and checks all constraints of domains.
+        if to.is_named() || pg::types::is_domain(to.oid()) {
+            return Err(Refusal::Unknown);
+        }
+        let input = self.expr(expr)?;
+        self.adopt(input, to)
+    }
+
+    /// Gives `to` to what has no type yet.
+    fn adopt(&mut self, input: Typed, to: PgType) -> Compiled {
+        if input.column_type.pg_type != PgType::Unknown || to == PgType::Unknown {
+            return Ok(input);
+        }
+        Ok(match input.scalar {
+            Scalar::Param(at) => {
+                self.params.get(at);
+                self.params.types[at] = to;
+                typed(Scalar::Param(at), to)
+            }
+            Scalar::Literal(Datum::Text(text)) if let Some(settings) = &self.params.settings => {
+                typed(Scalar::Literal(catalog::types::text::parse_plain(&text, to, settings)?), to)
+            }
+            Scalar::Literal(Datum::Text(text)) if !depends_on_session(text.as_str(), to) => {
+                let value = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())?;
+                typed(Scalar::Literal(value), to)
+            }
+            Scalar::Literal(Datum::Null) => typed(Scalar::Literal(Datum::Null), to),
+            Scalar::Literal(Datum::Text(text)) => {
+                // What no setting makes a value is an error now, while its place is known.
+                if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
+                    && ![SqlState::FEATURE_NOT_SUPPORTED, SqlState("22008")].contains(&error.sqlstate)
+                {
+                    return Err(error.into());
+                }
+                typed(Scalar::Input(text, to), to)
+            }
+            _ => return Err(Refusal::Unknown),
+        })
+    }
+
+    fn cast(&mut self, expr: &Expr, to: ColumnType) -> Compiled {
+        if !to.is_known() || to.pg_type.is_named() {
+            return Err(Refusal::Unknown);
+        }
+        let input = self.operand(expr)?;
+        cast(self.adopt(input, to.pg_type)?, to, CastContext::Explicit)
+    }
+
+    fn value(&mut self, value: &Value) -> Compiled {
+        Ok(match value {
+            Value::Number(digits, _) => number(digits)?,
+            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => {
+                typed(Scalar::Literal(Datum::text(text.as_str())), PgType::Unknown)
+            }
+            Value::DollarQuotedString(text) => {
+                typed(Scalar::Literal(Datum::text(text.value.as_str())), PgType::Unknown)
+            }
+            Value::Boolean(truth) => typed(Scalar::Literal(Datum::Bool(*truth)), PgType::Bool),
+            Value::Null => typed(Scalar::Literal(Datum::Null), PgType::Unknown),
+            Value::Placeholder(name) => {
+                let at = param_index(name)?;
+                let pg_type = self.params.get(at);
+                typed(Scalar::Param(at), pg_type)
+            }
+            _ => return Err(Refusal::Unknown),
+        })
+    }
+
+    fn column(&mut self, qualifier: Option<&Ident>, name: &Ident) -> Compiled {
+        let Some((table, alias)) = &self.table else { return Err(Refusal::Unknown) };
+        if qualifier.is_some_and(|qualifier| folded(qualifier) != *alias) {
+            return Err(Refusal::Unknown);
+        }
+        let at = table.position(&folded(name)).ok_or(Refusal::Unknown)?;
+        Ok(typed(Scalar::Column(at), table.columns[at].column_type))
+    }
+
+    fn unary(&mut self, op: &UnaryOperator, expr: &Expr) -> Compiled {
+        // The sign belongs to the literal: -2147483648 is an integer.
+        if let (UnaryOperator::Minus, Expr::Value(value)) = (op, expr)
+            && let Value::Number(digits, _) = &value.value
+        {
+            return number(&format!("-{digits}"));
+        }
+        let input = self.operand(expr)?;
+        match op {
+            UnaryOperator::Not => Ok(typed(Scalar::Not(self.condition(input)?), PgType::Bool)),
+            UnaryOperator::Plus if input.column_type.pg_type.is_number() => self.operator("+", vec![input]),
+            UnaryOperator::Minus if input.column_type.pg_type.is_number() => self.operator("-", vec![input]),
+            _ => Err(Refusal::Unknown),
+        }
+    }
+
+    fn condition(&mut self, input: Typed) -> Result<Box<Scalar>, Refusal> {
+        let input = self.adopt(input, PgType::Bool)?;
+        if input.column_type.pg_type == PgType::Bool { Ok(Box::new(input.scalar)) } else { Err(Refusal::Unknown) }
+    }
+
+    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Compiled {
+        use BinaryOperator as B;
+        let (left, right) = (self.operand(left)?, self.operand(right)?);
+        // Constant folding may drop the other operand, and with it its errors.
+        let drops = |null: &Typed, other: &Typed| {
+            matches!(null.scalar, Scalar::Literal(Datum::Null))
+                && !matches!(other.scalar, Scalar::Literal(_) | Scalar::Column(_) | Scalar::Param(_))
+        };
+        if drops(&left, &right) || drops(&right, &left) {
+            return Err(Refusal::Unknown);
+        }
+        let types = [left.column_type.pg_type, right.column_type.pg_type];
+        let all = |test: fn(PgType) -> bool| types.iter().all(|own| *own == PgType::Unknown || test(*own));
+        let are_numbers = all(PgType::is_number);
+        let are_alike = are_numbers
+            || types[0] == types[1]
+            || types.contains(&PgType::Unknown)
+            || all(|own| own.is_text() && own != PgType::Bpchar);
+        let (name, is_admitted) = match op {
+            B::And => return Ok(typed(Scalar::And(self.condition(left)?, self.condition(right)?), PgType::Bool)),
+            B::Or => return Ok(typed(Scalar::Or(self.condition(left)?, self.condition(right)?), PgType::Bool)),
+            B::Plus => ("+", are_numbers),
+            B::Minus => ("-", are_numbers),
+            B::Multiply => ("*", are_numbers),
+            B::Divide => ("/", are_numbers),
+            B::Modulo => ("%", are_numbers),
+            B::Eq => ("=", are_alike),
+            B::NotEq => ("<>", are_alike),
+            B::Lt => ("<", are_alike),
+            B::LtEq => ("<=", are_alike),
+            B::Gt => (">", are_alike),
+            B::GtEq => (">=", are_alike),
+            _ => return Err(Refusal::Unknown),
+        };
+        if is_admitted { self.operator(name, vec![left, right]) } else { Err(Refusal::Unknown) }
+    }
+
+    fn operator(&mut self, name: &'static str, operands: Vec<Typed>) -> Compiled {
+        let types = Vec::from_iter(operands.iter().map(|operand| operand.column_type.pg_type));
+        let operator = Function::operator(name, &types).ok_or(Refusal::Unknown)?;
+        let argument = |(operand, to): (Typed, &ColumnType)| {
+            Ok(cast(self.adopt(operand, to.pg_type)?, *to, CastContext::Implicit)?.scalar)
+        };
+        let arguments = operands.into_iter().zip(&operator.takes).map(argument).collect::<Result<_, Refusal>>()?;
+        call(operator, arguments)
+    }
+
+    fn function(&mut self, function: &sqlparser::ast::Function) -> Compiled {
+        let [part] = function.name.0.as_slice() else { return Err(Refusal::Unknown) };
+        let name = part.as_ident().map(folded).ok_or(Refusal::Unknown)?;
+        if let (Some((catalog, _)), Some(sequence)) = (&self.draws, next_value_of(function)) {
+            let id = oids::relation(catalog, &sequence)?;
+            // What is no sequence is the general way's to say.
+            let id = catalog.sequence(id).ok_or(Refusal::Unknown)?.id;
+            return self.draw(id);
+        }
+        let bare = match &function.args {
+            FunctionArguments::None => true,
+            FunctionArguments::List(list) => list.args.is_empty() && list.clauses.is_empty(),
+            FunctionArguments::Subquery(_) => false,
+        };
+        if !bare || function.over.is_some() || function.filter.is_some() {
+            return Err(Refusal::Unknown);
+        }
+        let as_type = |to: PgType| cast(typed(Scalar::Now, PgType::TimestampTz), to.plain(), CastContext::Explicit);
+        match name.as_str() {
+            "now" | "current_timestamp" | "transaction_timestamp" => Ok(typed(Scalar::Now, PgType::TimestampTz)),
+            "localtimestamp" => as_type(PgType::Timestamp),
+            "current_date" => as_type(PgType::Date),
+            _ => Err(Refusal::Unknown),
+        }
+    }
+}
+
+/// An expression as it is stored into `column`, of type `to`. 42804 when that needs a written cast.
+pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
+    let from = input.column_type.pg_type;
+    if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
+        return Err(Refusal::Unknown);
+    }
+    if input.column_type == to {
+        return Ok(input.scalar);
+    }
+    let converted = cast(input, to.pg_type.plain(), CastContext::Assignment).map_err(|refusal| match refusal {
+        Refusal::Unknown => {
+            let (to, from) = (to.pg_type.sql_name(), from.sql_name());
+            let message = format!("column \"{column}\" is of type {to} but expression is of type {from}");
+            let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
+            Refusal::Error(error.with_hint("You will need to rewrite or cast the expression."))
+        }
+        error => error,
+    })?;
+    Ok(match converted.scalar {
+        scalar if to.type_mod == NO_TYPE_MOD => scalar,
+        Scalar::Literal(value) => Scalar::Literal(to.fit(value)?),
+        scalar => Scalar::Fit(Box::new(scalar), to),
+    })
+}
+
+/// Refused when the context allows no cast.
+fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
+    let from = input.column_type;
+    let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
+    // A datum of `character(n)` lacks its trailing blanks. No operator minds that.
+    let gets_blanks = from.pg_type == PgType::Bpchar && context != CastContext::Implicit;
+    let is_alike = (from.pg_type == to.pg_type && !gets_blanks) || (is_varying(from) && is_varying(to));
+    if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {
+        return Ok(typed(input.scalar, to));
+    }
+    call(Function::cast(from, to, context).ok_or(Refusal::Unknown)?, vec![input.scalar])
+}
+
+/// Constant folding: the error of a call with constant arguments is raised, whether a row needs the value or not.
+fn call(function: Function, arguments: Vec<Scalar>) -> Compiled {
+    let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
+    let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
+    Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
+}
+
+/// Index of `$1`, …; 42P02 for a number out of range, refused when it is no number.
+fn param_index(name: &str) -> Result<usize, Refusal> {
+    let number = name.strip_prefix('$').ok_or(Refusal::Unknown)?;
+    match number.parse::<usize>() {
+        Ok(at) if (1..=MAX_PARAMS).contains(&at) => Ok(at - 1),
+        Ok(_) => Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")).into()),
+        Err(_) => Err(Refusal::Unknown),
+    }
+}
+
+/// A number as PostgreSQL types it: integer, bigint or numeric, whichever holds it.
+fn number(digits: &str) -> Compiled {
+    if let Ok(value) = digits.parse::<i32>() {
+        return Ok(typed(Scalar::Literal(Datum::Int4(value)), PgType::Int4));
+    }
+    if let Ok(value) = digits.parse::<i64>() {
+        return Ok(typed(Scalar::Literal(Datum::Int8(value)), PgType::Int8));
+    }
+    match Decimal::parse(digits) {
+        Ok(value) => Ok(typed(Scalar::Literal(Datum::Numeric(value)), PgType::Numeric)),
+        // More digits than our numeric holds: opaque.
+        Err(_) => {
+            let digits = Text::from(digits);
+            let value = opaque::parse(&digits, PgType::Numeric.plain(), &FormatSettings::default())?;
+            Ok(typed(Scalar::Literal(value), PgType::Numeric))
+        }
+    }
+}
+
+/// The sequence's name in `nextval('name')` or `nextval('name'::regclass)`.
+fn next_value_of(function: &sqlparser::ast::Function) -> Option<String> {
+    let name = function.name.0.last()?.as_ident().map(folded)?;
+    let FunctionArguments::List(list) = &function.args else { return None };
+    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = list.args.as_slice() else { return None };
+    if name != "nextval" || function.over.is_some() {
+        return None;
+    }
+    sequence_literal(argument)
+}
+
+fn sequence_literal(argument: &Expr) -> Option<String> {
+    match argument {
+        Expr::Cast { expr, data_type: DataType::Regclass | DataType::Text, .. } | Expr::Nested(expr) => {
+            sequence_literal(expr)
+        }
+        Expr::Value(value) => match &value.value {
+            Value::SingleQuotedString(text) => Some(text.clone()),
+            _ => None,
+        },
+        _ => None,
+    }
+}

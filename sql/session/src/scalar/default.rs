@@ -1,0 +1,26 @@
+//! Column defaults for key plans and COPY, compiled once for each descriptor.
+
+use std::sync::{Arc, LazyLock};
+
+use catalog::{Callable, ColumnDescriptor, Table, error::SqlResult};
+use table::{descriptor_cache::DescriptorCache, expression::Expression};
+
+use super::{Compiler, Scalar, StatementInputs, stored};
+
+/// Compiles a column's bound DEFAULT; `callable` is its table's.
+pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
+    let simple =
+        |expr| Compiler::new(StatementInputs::default()).assigned(&expr, column.column_type, &column.name).ok();
+    let general = || Ok(Scalar::General(Arc::new(Expression::default(text, column, callable)?)));
+    stored(text).and_then(simple).map_or_else(general, Ok)
+}
+
+/// The compiled default of the column at this position; `None` if it has none, or draws it from its sequence.
+pub fn of(table: &Table, at: usize) -> SqlResult<Option<Scalar>> {
+    type Defaults = Vec<Option<SqlResult<Scalar>>>;
+    static COMPILED: LazyLock<DescriptorCache<Defaults>> = LazyLock::new(DescriptorCache::default);
+    let compiled = |column: &ColumnDescriptor| {
+        Some(compile(column.default.as_ref().filter(|_| column.sequence.is_none())?, column, &table.family.callable))
+    };
+    COMPILED.get(table, || table.columns.iter().map(compiled).collect())[at].clone().transpose()
+}

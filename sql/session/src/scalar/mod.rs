@@ -1,0 +1,154 @@
+//! Expressions over one row of datums: those of key plans, DEFAULT and CHECK. PURE.
+//!
+//! ```text
+//!   sqlparser's Expr ──compile: columns, literals, parameters──▶ Scalar ──eval──▶ Datum
+//!                          └── function: `pg` chooses and computes each operator and cast
+//! ```
+//!
+//! The compiler admits literals, parameters, columns, arithmetic, comparisons, AND, OR, NOT, IS NULL, casts and CURRENT_TIMESTAMP.
+//! It refuses other expressions, and the statement goes to the executor.
+
+mod compile;
+pub mod default;
+mod function;
+mod stored;
+
+pub use compile::{Compiler, Refusal, StatementInputs, Typed, assignment};
+pub use function::Function;
+pub use stored::stored;
+
+use std::sync::{Arc, LazyLock};
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{ColumnType, Datum, FormatSettings, PgType, Text, text},
+};
+use table::expression::Expression;
+
+/// A compiled expression. Every operand has been cast to what its operator takes.
+#[derive(Clone, Debug)]
+pub enum Scalar {
+    /// A value.
+    Literal(Datum),
+    /// A literal that is read when the statement runs, because its value may depend on the session.
+    Input(Text, PgType),
+    /// A parameter, counted from 0.
+    Param(usize),
+    /// A column of the row, by position.
+    Column(usize),
+    /// When the transaction began, as timestamptz.
+    Now,
+    /// An operator or a cast, and its arguments.
+    Call(Box<Function>, Vec<Scalar>),
+    /// A value as a column with this modifier stores it. 22001 and 22003 for a value that does not fit.
+    Fit(Box<Scalar>, ColumnType),
+    /// AND
+    And(Box<Scalar>, Box<Scalar>),
+    /// OR
+    Or(Box<Scalar>, Box<Scalar>),
+    /// NOT
+    Not(Box<Scalar>),
+    /// IS NULL
+    IsNull(Box<Scalar>),
+    /// What else PostgreSQL has.
+    General(Arc<Expression>),
+}
+
+/// What an expression reads.
+#[derive(Clone, Copy)]
+pub struct Env<'a> {
+    /// The row; empty where there is none.
+    pub row: &'a [Datum],
+    /// The parameters, each of its type.
+    pub params: &'a [Datum],
+    /// When the transaction began, in microseconds since 1970 UTC.
+    pub now_us: i64,
+    /// Of the session.
+    pub settings: &'a FormatSettings,
+}
+
+impl<'a> Env<'a> {
+    /// For an expression that depends on no session.
+    pub fn of_row(row: &'a [Datum]) -> Self {
+        static SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
+        Env { row, params: &[], now_us: 0, settings: &SETTINGS }
+    }
+}
+
+impl Scalar {
+    /// Its value; 22003, 22012 and the errors of casts.
+    pub fn eval(&self, env: &Env<'_>) -> SqlResult<Datum> {
+        Ok(match self {
+            Scalar::Literal(datum) => datum.clone(),
+            Scalar::Input(text, pg_type) => text::parse_plain(text, *pg_type, env.settings)?,
+            Scalar::Param(at) => env
+                .params
+                .get(*at)
+                .cloned()
+                .ok_or_else(|| SqlError::internal(format!("parameter ${} has no value", at + 1)))?,
+            Scalar::Column(at) => env.row[*at].clone(),
+            Scalar::Now => Datum::TimestampTz(env.now_us),
+            Scalar::Call(function, arguments) => match &arguments[..] {
+                [left, right] => function.call(&[left.eval(env)?, right.eval(env)?], env)?,
+                one => function.call(&[one[0].eval(env)?], env)?,
+            },
+            Scalar::Fit(input, to) => to.fit(input.eval(env)?)?,
+            Scalar::And(left, right) => connect(left, right, false, env)?,
+            Scalar::Or(left, right) => connect(left, right, true, env)?,
+            Scalar::Not(input) => input.truth(env)?.map_or(Datum::Null, |truth| Datum::Bool(!truth)),
+            Scalar::IsNull(input) => Datum::Bool(input.eval(env)?.is_null()),
+            Scalar::General(expression) if env.settings.now_us == env.now_us => {
+                expression.eval(env.row, env.settings)?
+            }
+            Scalar::General(expression) => {
+                expression.eval(env.row, &FormatSettings { now_us: env.now_us, ..env.settings.clone() })?
+            }
+        })
+    }
+    /// Its value as SQL's three-valued truth.
+    pub fn truth(&self, env: &Env<'_>) -> SqlResult<Option<bool>> {
+        match self.eval(env)? {
+            Datum::Bool(truth) => Ok(Some(truth)),
+            Datum::Null => Ok(None),
+            other => Err(SqlError::internal(format!("a condition gave a {}", other.pg_type().sql_name()))),
+        }
+    }
+    /// Whether `test` holds for the expression or for a part of it. The parts behind the first such part are not tested.
+    pub fn any(&self, test: &mut impl FnMut(&Scalar) -> bool) -> bool {
+        test(self)
+            || match self {
+                Scalar::Call(_, arguments) => arguments.iter().any(|argument| argument.any(test)),
+                Scalar::Fit(input, _) | Scalar::Not(input) | Scalar::IsNull(input) => input.any(test),
+                Scalar::And(left, right) | Scalar::Or(left, right) => left.any(test) || right.any(test),
+                Scalar::Literal(_)
+                | Scalar::Input(..)
+                | Scalar::Param(_)
+                | Scalar::Column(_)
+                | Scalar::Now
+                | Scalar::General(_) => false,
+            }
+    }
+    /// It gives another value each time.
+    pub fn is_volatile(&self) -> bool {
+        self.any(&mut |part| matches!(part, Scalar::General(expression) if expression.is_volatile()))
+    }
+    /// Reads no column.
+    pub fn is_constant(&self) -> bool {
+        !self.any(&mut |part| match part {
+            Scalar::General(expression) => expression.columns().next().is_some(),
+            other => matches!(other, Scalar::Column(_)),
+        })
+    }
+}
+
+/// AND and OR. An operand with the value `decisive` decides alone.
+fn connect(left: &Scalar, right: &Scalar, decisive: bool, env: &Env<'_>) -> SqlResult<Datum> {
+    let left = left.truth(env)?;
+    if left == Some(decisive) {
+        return Ok(Datum::Bool(decisive));
+    }
+    Ok(match right.truth(env)? {
+        Some(right) if right == decisive || left.is_some() => Datum::Bool(right),
+        _ => Datum::Null,
+    })
+}

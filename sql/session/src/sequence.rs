@@ -1,0 +1,342 @@
+//! Sequences as statements draw from them.
+//!
+//! ```text
+//!   nextval ──► Sequences (a session: currval, lastval) ──► Pools (a node) ── a transaction of its own ──► the sequence's value
+//! ```
+//!
+//! One reservation of a node is under way for each sequence; it takes what all that wait have asked for, or CACHE values if those are
+//! more. So sessions at the same time share a commit, and without CACHE a node keeps nothing back: values come in the order
+//! in which they are asked for, on all nodes, and setval holds at once. What CACHE keeps back is lost when the node stops.
+//!
+//! A busy sequence commits some values ahead, which the leader of its value hands out from memory ([`kv::Tickets`]). The order stays.
+//!
+//! A statement that draws many values one by one reserves ahead, and gives the rest back at its end.
+//!
+//! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. That is a weak table lock, so it costs no message.
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    fmt,
+    num::NonZeroUsize,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use catalog::{
+    Entered, Fence,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    sequence::Sequence,
+    store,
+    table_locks::Mode,
+};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use crate::table_locks::{Ask, TableLocks, Wanted};
+
+/// Sequences a node has values of; of one that is used least the values are lost.
+const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
+/// Values of one reservation at most: they are held in memory.
+const MAX_RESERVED: u64 = 100_000;
+
+/// A statement reserves ahead after so many calls, as many values as it has drawn, up to the end of this range.
+const AHEAD: std::ops::Range<u64> = 32..1024;
+
+/// Values that a busy sequence commits ahead, as many as PostgreSQL logs ahead. They become a gap when the leader changes.
+const SPARE_VALUES: u64 = 32;
+/// A sequence is busy after so many reservations of a node,
+const BUSY_RESERVATIONS: u64 = 128;
+/// each within this time of the one before.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The reservations that have followed each other closely.
+#[derive(Default)]
+struct Streak {
+    count: u64,
+    /// PD's time at the last one.
+    last_ms: u64,
+}
+
+impl Streak {
+    /// Counts a reservation, and returns whether the sequence is busy.
+    fn extend(&mut self, now_ms: u64) -> bool {
+        let pause = Duration::from_millis(now_ms.saturating_sub(std::mem::replace(&mut self.last_ms, now_ms)));
+        self.count = if pause <= BUSY_INTERVAL { self.count + 1 } else { 0 };
+        self.count >= BUSY_RESERVATIONS
+    }
+}
+
+/// Values of one sequence that this node has reserved.
+#[derive(Default)]
+struct Pool {
+    values: Mutex<VecDeque<i64>>,
+    waiting: AtomicU64,
+    reserving: tokio::sync::Mutex<Streak>,
+}
+
+/// Takes what it asked for off the pool's count when it has got it, or is dropped.
+struct Waiting<'a>(&'a Pool, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Pool {
+    fn take(&self, into: &mut Vec<i64>, count: usize) -> bool {
+        let mut values = self.values.lock();
+        let taken = values.len().min(count - into.len());
+        into.extend(values.drain(..taken));
+        into.len() == count
+    }
+}
+
+/// What a node has reserved.
+pub struct Pools {
+    client: kv::Client,
+    /// By value id and version: after a change of the sequence what is left is not used any more.
+    pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
+}
+
+impl Pools {
+    /// Nothing yet.
+    pub fn new(client: kv::Client) -> Self {
+        Pools { client, pools: Mutex::new(LruCache::new(MAX_POOLS)) }
+    }
+
+    fn pool(&self, sequence: &Sequence) -> Arc<Pool> {
+        let mut pools = self.pools.lock();
+        Arc::clone(pools.get_or_insert((sequence.value_id, sequence.version), Arc::default))
+    }
+
+    async fn take(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        let pool = self.pool(sequence);
+        let mut values = Vec::with_capacity(count);
+        pool.waiting.fetch_add(count as u64, Ordering::Relaxed);
+        let _waiting = Waiting(&pool, count as u64);
+        while !pool.take(&mut values, count) {
+            let mut streak = pool.reserving.lock().await;
+            if pool.take(&mut values, count) {
+                break;
+            }
+            let wanted = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
+            let wanted = wanted.max(sequence.options.cache as u64).min(MAX_RESERVED);
+            let is_busy = streak.extend(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
+            let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
+            let block = store::reserve_with_spare(&self.client, sequence, wanted, spare).await?;
+            pool.values.lock().extend(block.values());
+        }
+        Ok(values)
+    }
+
+    async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
+        let pool = self.pool(sequence);
+        let _reserving = pool.reserving.lock().await;
+        store::set_value(&self.client, sequence, value, called).await?;
+        pool.values.lock().clear();
+        Ok(())
+    }
+}
+
+/// What a session knows of sequences.
+pub struct Sequences {
+    pools: Arc<Pools>,
+    seen: Mutex<Seen>,
+    /// The running statement belongs to a read-only transaction.
+    read_only: AtomicBool,
+    lock_owner: Mutex<Option<LockOwner>>,
+    lock_timeout: Mutex<Option<Duration>>,
+}
+
+/// The open transaction of a session, which owns the locks on the sequences that the session uses.
+#[derive(Clone)]
+pub(crate) struct LockOwner {
+    pub txn: kv::Txn,
+    pub fence: Arc<Fence>,
+    pub tables: Arc<TableLocks>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// By the sequence's id.
+    values: HashMap<u32, i64>,
+    last: Option<i64>,
+    /// What the running statement has reserved ahead, by the sequence's id.
+    ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
+}
+
+impl Seen {
+    fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
+        let (known, values) = self.ahead.get_mut(&sequence.id)?;
+        ((known.value_id, &known.options) == (sequence.value_id, &sequence.options)).then_some(values)
+    }
+}
+
+impl fmt::Debug for Sequences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sequences")
+    }
+}
+
+impl Sequences {
+    /// Of a new session.
+    pub fn new(pools: Arc<Pools>) -> Self {
+        Sequences {
+            pools,
+            seen: Mutex::default(),
+            read_only: AtomicBool::default(),
+            lock_owner: Mutex::default(),
+            lock_timeout: Mutex::default(),
+        }
+    }
+
+    /// A transaction begins, or with `None` ends.
+    pub(crate) fn set_lock_owner(&self, owner: Option<LockOwner>) {
+        *self.lock_owner.lock() = owner;
+    }
+
+    /// Sets `lock_timeout` for the statements from now on.
+    pub fn set_lock_timeout(&self, timeout: Option<Duration>) {
+        *self.lock_timeout.lock() = timeout;
+    }
+
+    /// Locks a sequence in a weak mode, and returns its definition under that lock. 40P01, 55P03; 42P01 when it was dropped.
+    async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
+        loop {
+            let LockOwner { txn, fence, tables } = {
+                let owner = self.lock_owner.lock();
+                let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
+                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == Entered::Yes {
+                    return match owner.tables.catalog().sequence(sequence.id) {
+                        Some(newest) if newest.version > sequence.version => Ok(Arc::clone(newest)),
+                        None if sequence.published => Err(SqlError::undefined_table(&sequence.name)),
+                        _ => Ok(Arc::clone(sequence)),
+                    };
+                }
+                owner.clone()
+            };
+            let timeout = *self.lock_timeout.lock();
+            let ask = Ask { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
+            let wanted = Wanted { table: sequence.id, mode, held: fence.held(sequence.id) };
+            fence.wants(Some((sequence.id, mode)));
+            let waited = Box::pin(tables.wait(&txn, wanted, &ask)).await;
+            fence.wants(None);
+            waited?;
+        }
+    }
+
+    /// Sets the access mode for the statements from now on.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.read_only.store(read_only, Ordering::Relaxed);
+    }
+
+    /// 25006 for a change of a permanent sequence in a read-only transaction.
+    fn check_writable(&self, sequence: &Sequence, function: &str) -> SqlResult<()> {
+        let is_refused = self.read_only.load(Ordering::Relaxed) && !sequence.schema.starts_with(TEMPORARY);
+        if is_refused { Err(SqlError::read_only(function)) } else { Ok(()) }
+    }
+
+    /// nextval, `count` times. 2200H at the limit, 42P01 when the sequence is gone.
+    pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        self.draw(sequence, count).await
+    }
+
+    async fn draw(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        let ahead =
+            self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
+        let mut values = ahead.unwrap_or_default();
+        if values.len() < count {
+            values.extend(Box::pin(self.pools.take(sequence, count - values.len())).await?);
+        }
+        if let Some(last) = values.last() {
+            let mut seen = self.seen.lock();
+            seen.values.insert(sequence.id, *last);
+            seen.last = Some(*last);
+        }
+        Ok(values)
+    }
+
+    /// nextval in a statement that has called it `calls` times before. [`Sequences::give_back`] has to follow the statement.
+    pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
+        self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
+        if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
+        {
+            let block = Box::pin(store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end))).await?;
+            self.seen.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+        }
+        self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+    }
+
+    /// Gives back what was reserved ahead. After a failure, or when the future is dropped, the values stay a gap.
+    pub fn give_back(&self) -> impl Future<Output = ()> {
+        let ahead = std::mem::take(&mut self.seen.lock().ahead);
+        async move {
+            for (sequence, values) in ahead.into_values() {
+                let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
+                let Some((used, reserved)) = used.zip(values.back().copied()) else { continue };
+                if let Err(error) = store::give_back(&self.pools.client, &sequence, used, reserved).await {
+                    tracing::debug!(sequence = sequence.name, %error, "values were not given back");
+                }
+            }
+        }
+    }
+
+    /// Where a sequence stands now, whatever the snapshot of `txn`. Only AS OF SYSTEM TIME reads an older value.
+    pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
+        if txn.is_historical() {
+            return store::sequence_value(txn, sequence).await;
+        }
+        let sequence = &self.lock(sequence, Mode::AccessShare).await?;
+        self.give_back().await;
+        store::current_value(&self.pools.client, sequence).await
+    }
+
+    /// A statement begins: it must not use what an interrupted one has reserved.
+    pub fn forget_ahead(&self) {
+        self.seen.lock().ahead.clear();
+    }
+
+    /// currval; 55000 before the session's first nextval.
+    pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
+        self.seen.lock().values.get(&sequence.id).copied().ok_or_else(|| {
+            not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
+        })
+    }
+
+    /// lastval; 55000 before the session's first nextval of any sequence.
+    pub fn last(&self) -> SqlResult<i64> {
+        self.seen.lock().last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
+    }
+
+    /// setval; 22003 for a value beyond the sequence's limits.
+    pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
+        self.check_writable(sequence, "setval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        sequence.check(value)?;
+        self.seen.lock().ahead.remove(&sequence.id);
+        self.pools.set(sequence, value, called).await?;
+        if called {
+            self.seen.lock().values.insert(sequence.id, value);
+        }
+        Ok(value)
+    }
+
+    /// DISCARD SEQUENCES.
+    pub fn forget(&self) {
+        *self.seen.lock() = Seen::default();
+    }
+}
+
+fn not_yet(message: String) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

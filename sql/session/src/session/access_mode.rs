@@ -1,0 +1,88 @@
+//! READ ONLY (PostgreSQL manual, SET TRANSACTION). Key plans, the executor, the statements of functions, COPY and schema changes all
+//! pass [`Session::admit`] before they write. Temporary tables and sequences stay writable.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use executor::plan_cache::CachedQuery;
+
+use super::Session;
+use crate::{
+    keyplan::{KeyPlan, ModifyPlan},
+    plan::{PlanKind, StatementPlan},
+};
+
+impl Session {
+    /// Admits a statement in the open transaction. `forbidden` is asked only in a read-only transaction, and names the command that
+    /// writes what is not temporary (25006), or that writes anything if its argument is false: the transaction reads the past.
+    /// Sequences learn the mode here, because any expression may change one.
+    fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
+        self.backend.sequences.set_read_only(read_only);
+        self.backend.sequences.set_lock_timeout(self.lock_timeout());
+        read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
+    }
+
+    /// 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
+    pub(super) fn admit_write(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
+        self.admit(|is_current| (!is_temporary || !is_current).then_some(command))
+    }
+
+    /// 25006 in a transaction that reads the past, which can write nothing at all.
+    pub(super) fn check_current(&mut self, command: &'static str) -> SqlResult<()> {
+        self.admit(|is_current| (!is_current).then_some(command))
+    }
+
+    /// 25006 for a key plan that writes or locks rows in a read-only transaction.
+    pub(super) fn admit_plan(&mut self, plan: &StatementPlan) -> SqlResult<()> {
+        match &plan.kind {
+            PlanKind::Key(key) if plan.writes => {
+                let command = match &**key {
+                    KeyPlan::Read(_) => "SELECT FOR UPDATE",
+                    KeyPlan::Insert(_) => "INSERT",
+                    KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => "DELETE",
+                    KeyPlan::Modify(_) => "UPDATE",
+                };
+                self.admit_write(command, key.target().table.is_temporary())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for an analysed statement, of the client or of a function.
+    pub(super) fn admit_query(&mut self, query: &CachedQuery) -> SqlResult<()> {
+        let is_temporary = |oid: u32| {
+            let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
+            schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
+        };
+        self.admit(|is_current| {
+            let statement = (query.writes || query.locks_rows).then(|| query.statement())?;
+            let is_forbidden = statement.written_or_locked().into_iter().any(|oid| !is_current || !is_temporary(oid));
+            is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
+        })
+    }
+
+    /// Admits expressions outside of a query.
+    pub(super) fn admit_read(&mut self) -> SqlResult<()> {
+        self.admit(|_| None)
+    }
+
+    /// Sets the access mode of the open transaction. 25001 for READ WRITE once a read-only transaction has read or set a savepoint.
+    pub(super) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        if open.read_only && !read_only {
+            if open.past.is_some() {
+                return Err(SqlError::syntax("a transaction AS OF SYSTEM TIME is read-only"));
+            }
+            if !open.savepoints.is_empty() {
+                return too_late("cannot set transaction read-write mode inside a read-only transaction");
+            }
+            if open.near || (open.txn.is_some() && !open.unread) {
+                return too_late("transaction read-write mode must be set before any query");
+            }
+        }
+        open.read_only = read_only;
+        self.backend.sequences.set_read_only(read_only);
+        Ok(())
+    }
+}

@@ -1,0 +1,798 @@
+//! Statements that are not about rows: transactions, settings, schema, prepared statements.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+    planted::Planted,
+    table_locks::Mode,
+    types::{Datum, Format, FormatSettings, PgType},
+};
+use futures::FutureExt;
+use pg::{access::AccessChange, ddl::Ddl};
+use sqlparser::ast::{
+    DateTimeField, DiscardObject, Expr, Ident, Reset, Set, Statement, TransactionAccessMode, TransactionIsolationLevel,
+    TransactionMode, UnaryOperator, Value,
+};
+use table::write::Isolation;
+
+use super::{
+    Session, TransactionStatus,
+    evaluator::SessionEvaluator,
+    portal::{Portal, Prepared, Running, Tag, no_statement},
+    settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings, written},
+    step::{RowBatch, RowShape},
+    transaction::State,
+};
+use crate::{
+    ddl::{
+        self, Pending, alter_table, authorize, collation, comment, constraint::DdlTransaction, database, domain,
+        drop::Request, family, foreign_key, locks, materialized, object, owner, policy, rewrite::LateLock, role,
+        sequence, stored_type::AlterStoredType, truncate,
+    },
+    field::Field,
+    notification::Change,
+    plan::PlanKind,
+    scalar::{Compiler, StatementInputs},
+    statement::{
+        InnerStatement, PrepareStatement,
+        identifier::{folded, relation_name},
+    },
+};
+
+/// A statement that changes the schema.
+#[derive(Clone, Copy)]
+pub(super) enum SchemaStatement<'a> {
+    /// The statement, and the text that its table locks show.
+    Ddl(&'a Ddl, &'a str),
+    /// Its text and its tag.
+    Define(&'a str, &'static str),
+    Domain(&'a pg::domains::AlterDomain),
+    Role(&'a pg::RoleStatement),
+    Materialized(&'a materialized::Change<'a>),
+    Database(&'a pg::DatabaseStatement),
+    Access(&'a AccessChange),
+    /// Entities that were found and authorized before.
+    Drop(&'a Request),
+}
+
+impl SchemaStatement<'_> {
+    /// 42501 unless the user may change what the statement names.
+    fn authorize(self, catalog: &CatalogSnapshot) -> SqlResult<()> {
+        use materialized::Change;
+        match self {
+            _ if catalog.is_superuser() => Ok(()),
+            Self::Ddl(statement, _) => authorize::statement(catalog, statement),
+            Self::Domain(alter) => {
+                Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
+            }
+            Self::Materialized(Change::Open { name, .. } | Change::Close { name, .. }) => {
+                authorize::owner(catalog, Class::Table, name)
+            }
+            Self::Database(statement) => authorize::database(catalog, statement),
+            // These check each object when they have found it.
+            Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
+        }
+    }
+}
+
+/// How often a schema change on its own is run again after a conflict with another one.
+const MAX_DDL_RETRIES: u32 = 50;
+
+impl Session {
+    /// Runs a command. `single`: outside of a transaction and alone in its message. What is rare or long has a box of its own, so that BEGIN and
+    /// COMMIT need not make room for it.
+    pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<Running> {
+        if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
+            // An error later in the implicit transaction undoes the setting.
+            self.open(false)?;
+        }
+        match &**statement {
+            Statement::StartTransaction { modes, .. } => self.begin(modes),
+            Statement::Commit { chain, .. } => self.end_block(true, *chain).await,
+            Statement::Rollback { chain, savepoint: None } => self.end_block(false, *chain).await,
+            Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
+            Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
+            Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
+            Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
+                Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
+            }
+            Statement::Set(set) => self.set(set, single),
+            Statement::Reset(reset) => {
+                match &reset.reset {
+                    Reset::ALL => self.reset_all(),
+                    Reset::SessionAuthorization => self.assign(SESSION_AUTHORIZATION, None, false)?,
+                    Reset::ConfigurationParameter(name) => self.assign(&name.to_string(), None, false)?,
+                }
+                Ok(Running::done("RESET"))
+            }
+            Statement::ShowVariable { variable } => self.show(variable),
+            Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
+            Statement::Deallocate { name, .. } => self.deallocate(name),
+            Statement::NOTIFY { channel, payload } => {
+                self.open(false)?;
+                self.backend.pending.lock().notify(&folded(channel), payload.as_deref().unwrap_or_default())?;
+                Ok(Running::done("NOTIFY"))
+            }
+            Statement::LISTEN { channel } => self.listening("LISTEN", Change::Listen(folded(channel))),
+            Statement::UNLISTEN { channel } if channel.value == "*" && channel.quote_style.is_none() => {
+                self.listening("UNLISTEN", Change::UnlistenAll)
+            }
+            Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
+            Statement::Close { cursor } => self.close_cursor(cursor),
+            other => Err(unsupported(other)),
+        }
+    }
+
+    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<Running> {
+        if self.transaction.status() == TransactionStatus::InTransaction {
+            let message = "there is already a transaction in progress";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.open(true)?.explicit = true;
+        self.set_modes(modes)?;
+        Ok(Running::done("BEGIN"))
+    }
+
+    /// BEGIN's and SET TRANSACTION's modes. A transaction that has seen something keeps its level: 25001.
+    fn set_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
+        for mode in modes {
+            match mode {
+                TransactionMode::AccessMode(access) => {
+                    self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
+                }
+                TransactionMode::IsolationLevel(level) => self.set_isolation(Isolation::named(level_name(level))?)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
+        let open = self.open(false)?;
+        if open.txn.is_some() && open.isolation != isolation {
+            let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        open.isolation = isolation;
+        Ok(())
+    }
+
+    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<Running> {
+        let status = self.transaction.status();
+        if status == TransactionStatus::Idle {
+            if chain {
+                let message = format!(
+                    "{} AND CHAIN can only be used in transaction blocks",
+                    if commit { "COMMIT" } else { "ROLLBACK" }
+                );
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            }
+            let message = "there is no transaction in progress";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        if chain && status == TransactionStatus::Failed {
+            return Err(SqlError::unsupported("AND CHAIN after an error"));
+        }
+        let commit = commit && status != TransactionStatus::Failed;
+        if commit {
+            self.hold_cursors().await?
+        } else {
+            self.end_portals()
+        }
+        self.end_transaction(commit, chain).await?;
+        Ok(Running::done(if commit { "COMMIT" } else { "ROLLBACK" }))
+    }
+
+    /// Commits or rolls back. `chain`: a transaction with the same modes begins.
+    pub(super) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        let modes =
+            self.transaction.open().filter(|_| chain).map(|open| (open.explicit, open.isolation, open.read_only));
+        if commit {
+            self.commit().await?;
+        } else {
+            self.rollback();
+            Box::pin(self.locks_released()).await;
+        }
+        if let Some((explicit, isolation, read_only)) = modes {
+            let open = self.open(explicit)?;
+            (open.isolation, open.read_only) = (isolation, read_only);
+        }
+        Ok(())
+    }
+
+    fn reset_all(&mut self) {
+        self.schema_changes += 1;
+        self.before_setting();
+        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
+            changed.committed.reset_all(&self.settings);
+        }
+        let changes = self.settings.reset_all();
+        self.changes.extend(changes);
+    }
+
+    fn set(&mut self, set: &Set, single: bool) -> SqlResult<Running> {
+        match set {
+            Set::SingleAssignment { scope, variable, values, .. } => {
+                let local = matches!(scope, Some(sqlparser::ast::ContextModifier::Local));
+                self.set_one(&variable.to_string(), values, (local, single))?;
+            }
+            Set::SetTimeZone { local, value } => {
+                self.set_one("TimeZone", std::slice::from_ref(value), (*local, single))?
+            }
+            Set::SetNames { charset_name, .. } => {
+                self.assign("client_encoding", Some(charset_name.value.as_str()), false)?;
+            }
+            Set::SetTransaction { modes, session: false, snapshot: None } => {
+                if self.transaction.status() == TransactionStatus::Idle {
+                    let message = "SET TRANSACTION can only be used in transaction blocks";
+                    let warning = SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
+                    self.notices.push(warning);
+                } else {
+                    self.set_modes(modes)?;
+                }
+            }
+            Set::SetTransaction { modes, session: true, .. } => {
+                for mode in modes {
+                    let (name, value) = match mode {
+                        TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
+                            ("default_transaction_read_only", "on")
+                        }
+                        TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
+                        TransactionMode::IsolationLevel(level) => {
+                            ("default_transaction_isolation", Isolation::named(level_name(level))?.name())
+                        }
+                    };
+                    self.assign(name, Some(value), false)?;
+                }
+            }
+            _ => return Err(SqlError::unsupported("this form of SET")),
+        }
+        Ok(Running::done("SET"))
+    }
+
+    /// SET, or with `local` SET LOCAL: until the transaction ends.
+    fn set_one(&mut self, name: &str, values: &[Expr], (local, single): (bool, bool)) -> SqlResult<()> {
+        if local && !self.admits_local(single)? {
+            return Ok(());
+        }
+        let mut words: Vec<String> = values.iter().map(setting_text).collect::<SqlResult<_>>()?;
+        if name.eq_ignore_ascii_case(SEARCH_PATH) {
+            words.iter_mut().for_each(|word| *word = quoted(word));
+        }
+        let is_default = matches!(values, [Expr::Identifier(word)] if word.quote_style.is_none()
+            && (word.value.eq_ignore_ascii_case("default")
+                || (name.eq_ignore_ascii_case("timezone") && word.value.eq_ignore_ascii_case("local"))));
+        if name.eq_ignore_ascii_case("transaction_isolation") && !is_default {
+            // It is the transaction's, not the session's; the settings know which levels there are.
+            let level = self.settings.checked_level(&words.join(" "))?;
+            return if self.in_block() { self.set_isolation(Isolation::named(&level)?) } else { Ok(()) };
+        }
+        if name.eq_ignore_ascii_case("transaction_read_only") && !is_default {
+            let mut said = Settings::default();
+            said.set(name, &words.join(" "))?;
+            let read_only = said.is_on(name);
+            let mode = if read_only { TransactionAccessMode::ReadOnly } else { TransactionAccessMode::ReadWrite };
+            return if self.in_block() { self.set_modes(&[TransactionMode::AccessMode(mode)]) } else { Ok(()) };
+        }
+        self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
+    }
+
+    fn show(&mut self, variable: &[Ident]) -> SqlResult<Running> {
+        let name = show_name(variable);
+        let runs = self.gateway.planner_runs().to_string();
+        let rows: Vec<Vec<Datum>> = match name.as_str() {
+            "all" => self.settings.all().map(|(name, value)| vec![Datum::text(name), Datum::text(value)]).collect(),
+            "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
+            name => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+        };
+        Ok(self.text_rows("SHOW", rows))
+    }
+
+    /// Of the open transaction, or of the next one.
+    pub(super) fn isolation(&self) -> SqlResult<Isolation> {
+        match &self.transaction.state {
+            State::Open(open) => Ok(open.isolation),
+            _ => Ok(self.settings.typed.default_isolation),
+        }
+    }
+
+    /// A result of text columns.
+    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> Running {
+        let width = rows.first().map_or(1, Vec::len);
+        let types = vec![PgType::Text.plain(); width];
+        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+        let mut running = Running::with_tag(Tag::Fixed(tag.to_owned()));
+        let count = rows.len();
+        let datums = rows.into_iter().flatten().collect();
+        running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
+        running.shape = shape;
+        running
+    }
+
+    /// LISTEN, UNLISTEN: carried out at COMMIT.
+    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<Running> {
+        self.open(false)?;
+        self.backend.pending.lock().change(change);
+        Ok(Running::done(tag))
+    }
+
+    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<Running> {
+        match object {
+            DiscardObject::ALL => {
+                if self.in_block() {
+                    return Err(SqlError::new(
+                        SqlState::ACTIVE_SQL_TRANSACTION,
+                        "DISCARD ALL cannot run inside a transaction block",
+                    ));
+                }
+                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
+                self.statements.clear();
+                self.portals.clear();
+                self.backend.sequences.forget();
+                self.backend.advisory.unlock_all().await;
+                self.gateway.channels().unlisten(self.backend.pid, None);
+                self.reset_all();
+                self.drop_temporary().await;
+                Ok(Running::done("DISCARD ALL"))
+            }
+            DiscardObject::PLANS => {
+                self.discard_plans();
+                Ok(Running::done("DISCARD PLANS"))
+            }
+            DiscardObject::SEQUENCES => {
+                self.backend.sequences.forget();
+                Ok(Running::done("DISCARD SEQUENCES"))
+            }
+            DiscardObject::TEMP => {
+                self.drop_temporary().await;
+                Ok(Running::done("DISCARD TEMP"))
+            }
+        }
+    }
+
+    fn deallocate(&mut self, name: &Ident) -> SqlResult<Running> {
+        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
+            self.statements.clear();
+            return Ok(Running::done("DEALLOCATE ALL"));
+        }
+        let name = folded(name);
+        match self.statements.remove(&name) {
+            Some(_) => Ok(Running::done("DEALLOCATE")),
+            None => Err(no_statement(&name)),
+        }
+    }
+
+    /// What EXECUTE means: the prepared statement, and values for its parameters.
+    pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
+        let Statement::Execute { name: Some(name), parameters, .. } = statement else {
+            return Err(unsupported(statement));
+        };
+        let name = relation_name(name)?.name;
+        let prepared = self.statement(&name)?;
+        let types = &prepared.plan.param_types;
+        if parameters.len() != types.len() {
+            return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
+                .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
+        }
+        let mut compiler = Compiler::new(StatementInputs::default());
+        let mut params = Vec::with_capacity(parameters.len());
+        let now_us = self.gateway.config().clock.wall_us() as i64;
+        let env = crate::scalar::Env { row: &[], params: &[], now_us, settings: &self.settings.format };
+        for (argument, pg_type) in parameters.iter().zip(types) {
+            let scalar = compiler.assigned(argument, pg_type.plain(), "parameter");
+            let scalar =
+                scalar.map_err(|refusal| refusal.into_error(format_args!("the EXECUTE argument {argument}")))?;
+            params.push(scalar.eval(&env)?);
+        }
+        Ok((prepared, params))
+    }
+
+    /// EXECUTE, for a portal with these result formats.
+    pub(super) async fn execute_prepared(
+        &mut self,
+        statement: &Statement,
+        (formats, is_paged): (Vec<Format>, bool),
+        single: bool,
+    ) -> SqlResult<Running> {
+        let (prepared, params) = self.executed(statement)?;
+        let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
+        if !runs {
+            return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
+        }
+        let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
+        self.start(&mut portal, single).await
+    }
+
+    /// PREPARE.
+    pub(super) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<Running> {
+        let InnerStatement { sql, at, command } = &prepare.inner;
+        let catalog = self.snapshot();
+        let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
+        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
+        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(text))?;
+        Ok(Running::done("PREPARE"))
+    }
+
+    /// CREATE, DROP, TRUNCATE, ALTER. One on its own is committed here, and run again after a conflict.
+    pub(super) async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<Running> {
+        let mut retries = 0;
+        loop {
+            let result = match self.change_schema(statement, single).await {
+                Ok(tag) if single => self.commit().await.map(|()| tag),
+                other => other,
+            };
+            match result {
+                Ok(tag) => return Ok(Running::done(tag)),
+                Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
+                    retries += 1;
+                    self.rollback();
+                    // The other change is published soon; until then this one would meet it again.
+                    let clock = Arc::clone(&self.gateway.config().clock);
+                    let pause = std::time::Duration::from_millis(10);
+                    super::run::guarded(self, async {
+                        clock.sleep(pause).await;
+                        Ok(())
+                    })
+                    .await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Takes the locks of what a statement changes.
+    async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
+        match statement {
+            SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
+            SchemaStatement::Domain(alter) => {
+                self.lock_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
+            }
+            SchemaStatement::Materialized(change) => {
+                self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
+            }
+            SchemaStatement::Access(AccessChange::Policy(statement)) => {
+                let table = |catalog: &CatalogSnapshot| {
+                    Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
+                };
+                self.lock_for("a policy", table).await?;
+            }
+            SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let tables = |catalog: &CatalogSnapshot| {
+                    Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
+                };
+                self.lock_for(sql, tables).await?;
+            }
+            SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
+                self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+            }
+            SchemaStatement::Define(..)
+            | SchemaStatement::Access(_)
+            | SchemaStatement::Role(_)
+            | SchemaStatement::Database(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Checks that the session may run a schema change, and takes its locks.
+    pub(super) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.admit_change(statement).await?;
+        self.lock_changed(&statement).await
+    }
+
+    /// The same for a single statement, which may leave its strongest lock for later.
+    async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
+        self.admit_change(statement).await?;
+        if let SchemaStatement::Ddl(ddl, sql) = statement {
+            let table =
+                |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
+            self.lock_for("ALTER TABLE", table).await?;
+            if locks::online(ddl, &self.snapshot()).is_some() {
+                let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
+                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(sql) }));
+            }
+        }
+        self.lock_changed(&statement).await.map(|()| None)
+    }
+
+    /// 25006 and 42501.
+    async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.catalog.held().await?;
+        self.admit_write("a schema change", false)?;
+        statement.authorize(&self.snapshot())
+    }
+
+    pub(super) async fn change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<&'static str> {
+        let notices = self.notices.len();
+        for _ in 0..MAX_DDL_RETRIES {
+            if let Some(tag) = self.try_change_schema(statement, single).await? {
+                return Ok(tag);
+            }
+            self.notices.truncate(notices);
+        }
+        Err(SqlError::serialization("Other sessions went on changing the privileges of the objects."))
+    }
+
+    /// `None`: the statement has waited for another change of the same privileges, and has to run again.
+    async fn try_change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<Option<&'static str>> {
+        crate::thread::enter().await?;
+        let late_lock = match single {
+            true => self.begin_online(statement).await?,
+            false => self.begin_change(statement).await.map(|()| None)?,
+        };
+        let txn = self.open(false)?.txn.clone();
+        self.rebase();
+        let base = self.catalog.of(self.backend.database.id);
+        let serializable = self.isolation()? == Isolation::Serializable;
+        let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
+            && !self.open(false)?.unread;
+        let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
+        let transaction = DdlTransaction {
+            evaluator: &settings,
+            single,
+            snapshot: txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken()),
+            txn,
+            serializable,
+            settings: settings.clone(),
+            lock_timeout: self.lock_timeout(),
+            guard: self.guard(),
+            backend: Arc::clone(&self.backend),
+            late_lock,
+        };
+        let open = self.open(false)?;
+        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
+        let searched = self.searched(&pending.catalog, true);
+        Arc::make_mut(&mut pending.catalog).search(searched);
+        pending.facts = Arc::new(self.facts());
+        let before = Arc::clone(&pending.catalog);
+        statement.authorize(&before)?;
+        // A rewrite would fail on the duplicates whose checks are pending.
+        if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
+            self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
+        }
+        let applied = self.apply(&mut pending, statement, transaction).boxed().await;
+        // A statement that fails may have changed a type already.
+        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
+            if !pending.changes.put_objects.is_empty() {
+                catalog::learned::learn(&before);
+            }
+        })?;
+        owner::settle(&before, &mut pending)?;
+        foreign_key::settle(&before, &mut pending)?;
+        comment::settle(&before, &mut pending);
+        let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
+        self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
+        if !self.lock_protections(&pending, tag).boxed().await? {
+            return self.discard_changes(pending, &before).map(|()| None);
+        }
+        self.keep_changes(pending)?;
+        if locks_late {
+            // A change that copies no rows has not taken the lock yet.
+            self.lock_changed(&statement).await?;
+        }
+        Ok(Some(tag))
+    }
+
+    /// Forgets a statement's changes, and deletes the rows and index entries that it has loaded.
+    fn discard_changes(&mut self, mut pending: Pending, before: &CatalogSnapshot) -> SqlResult<()> {
+        if let Some(earlier) = &self.open(false)?.pending {
+            pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
+            pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
+        }
+        if !pending.changes.put_objects.is_empty() {
+            catalog::learned::learn(before);
+        }
+        self.gateway.collect(pending.unpublished);
+        self.gateway.collect_indexes(pending.unpublished_indexes);
+        Ok(())
+    }
+
+    /// The session's settings with the time of its transaction.
+    pub(super) fn timed_settings(&self) -> FormatSettings {
+        self.settings_at(self.now_us())
+    }
+
+    /// Makes a statement's changes those of the transaction.
+    fn keep_changes(&mut self, mut pending: Pending) -> SqlResult<()> {
+        self.schema_changes += 1;
+        catalog::learned::learn(&pending.catalog);
+        let open = self.open(false)?;
+        open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
+        // Also when nothing is left of what the transaction had changed.
+        if open.pending.is_some() || !pending.changes.is_empty() {
+            open.pending = Some(Arc::new(pending));
+        }
+        Ok(())
+    }
+
+    /// Makes a statement's changes in `pending`. Returns the command tag.
+    async fn apply(
+        &mut self,
+        pending: &mut Pending,
+        statement: SchemaStatement<'_>,
+        transaction: DdlTransaction<'_>,
+    ) -> SqlResult<&'static str> {
+        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (tag, notices) = match statement {
+            SchemaStatement::Ddl(statement, _) => {
+                (statement.tag(), self.apply_ddl(transaction, pending, statement).await?)
+            }
+            SchemaStatement::Drop(request) => {
+                ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let request = Request::read(&pending.catalog, sql)?;
+                (tag, ddl::drop::run(&gateway, pending, request, &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
+                let before = Arc::clone(&pending.catalog);
+                self.define(pending, sql, tag).await?;
+                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let place = family::Place { gateway: &gateway, transaction, facts: &facts };
+                return alter.follow(place, pending, &before).await.map(|()| tag);
+            }
+            SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Access(change) => return self.change_access(pending, change).await,
+            SchemaStatement::Role(statement) => {
+                role::run(gateway.client(), pending, statement, &self.settings.format).await?
+            }
+            SchemaStatement::Database(statement) => {
+                let all = self.catalog.current();
+                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
+            }
+            SchemaStatement::Materialized(change) => {
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
+            }
+            SchemaStatement::Domain(alter) => {
+                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let place = family::Place { gateway: &gateway, transaction, facts: &facts };
+                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
+            }
+        };
+        self.notices.extend(notices);
+        Ok(tag)
+    }
+
+    /// A statement about objects that the crate `pg` runs.
+    async fn define(&mut self, pending: &mut Pending, sql: &str, tag: &str) -> SqlResult<()> {
+        let schema = self.temporary_schema();
+        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
+        let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
+        // What belongs to a table is made where that is.
+        let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
+        let mut schemas = match temporary.is_some() || !makes {
+            true => all.clone(),
+            false => pending.catalog.searched().path.to_vec(),
+        };
+        // The body of a function may name temporary tables.
+        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
+        if makes
+            && ((has_body && all.contains(&schema)) || catalog::directory::words(sql).contains("pg_temp"))
+            && !schemas.contains(&schema)
+        {
+            schemas.push(schema.clone());
+        }
+        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        let schemas = pending.catalog.searched().with_builtins(schemas);
+        let facts = pg::Facts { schemas, check_bodies, ..self.facts() };
+        let sql = temporary.as_deref().unwrap_or(sql);
+        let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
+        let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
+        // A view of temporary tables is one, too.
+        if unknown
+            && self.has_temporary
+            && temporary.is_none()
+            && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
+            && let Ok(notices) =
+                object::define(&self.gateway, pending, &sql, &pg::Facts { schemas: all, ..facts }).await
+        {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
+            defined = Ok(std::iter::once(notice).chain(notices).collect());
+        }
+        self.notices.extend(defined?);
+        self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
+        Ok(())
+    }
+
+    /// A statement about tables, indexes or sequences. Returns the notices.
+    async fn apply_ddl(
+        &mut self,
+        transaction: DdlTransaction<'_>,
+        pending: &mut Pending,
+        statement: &Ddl,
+    ) -> SqlResult<Vec<SqlError>> {
+        let schema = match statement {
+            Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            _ => None,
+        };
+        self.has_temporary |= schema.is_some_and(|schema| schema == self.temporary_schema());
+        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+        let place = family::Place { gateway, transaction, facts: &facts };
+        match statement {
+            Ddl::CreateTable(create) => Box::pin(family::create(place, pending, create)).await,
+            Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
+            Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
+            Ddl::CreateIndex(create) => {
+                family::create_index((gateway, transaction), pending, create).await.map(Vec::from_iter)
+            }
+            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
+            Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
+            Ddl::DropCollation { names, if_exists } => {
+                names.iter().map(|name| collation::drop(name, *if_exists)).collect()
+            }
+        }
+    }
+}
+
+/// As settings say it.
+fn level_name(level: &TransactionIsolationLevel) -> &'static str {
+    match level {
+        TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
+        TransactionIsolationLevel::ReadCommitted => "read committed",
+        TransactionIsolationLevel::RepeatableRead | TransactionIsolationLevel::Snapshot => "repeatable read",
+        TransactionIsolationLevel::Serializable => "serializable",
+    }
+}
+
+/// A value of SET: a word, a string, a number.
+fn setting_text(expr: &Expr) -> SqlResult<String> {
+    Ok(match expr {
+        Expr::Identifier(word) => word.value.clone(),
+        Expr::Value(value) => match &value.value {
+            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => text.clone(),
+            Value::Number(digits, _) => digits.clone(),
+            Value::Boolean(truth) => (if *truth { "on" } else { "off" }).to_owned(),
+            other => return Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
+        },
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => format!("-{}", setting_text(expr)?),
+        // Of a time zone. A number alone is one of hours.
+        Expr::Interval(interval) => {
+            let text = setting_text(&interval.value)?;
+            let is_hours = interval.leading_field == Some(DateTimeField::Hour) && !text.contains(':');
+            format!("INTERVAL '{text}{}'", if is_hours { ":00" } else { "" })
+        }
+        other => other.to_string(),
+    })
+}
+
+/// The columns of commands that give rows.
+pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
+    match statement {
+        Statement::ShowVariable { variable } => {
+            let name = show_name(variable);
+            if name == "all" {
+                return Some(Arc::new(["name", "setting"].map(|name| Field::computed(name, PgType::Text))));
+            }
+            Some(Arc::new([Field::computed(written(&name), PgType::Text)]))
+        }
+        _ => None,
+    }
+}
+
+/// The setting SHOW asks for.
+fn show_name(variable: &[Ident]) -> String {
+    let words: Vec<String> = variable.iter().map(|ident| ident.value.to_lowercase()).collect();
+    match words.join(" ").as_str() {
+        "transaction isolation level" => "transaction_isolation".to_owned(),
+        "time zone" => "timezone".to_owned(),
+        _ => words.join("."),
+    }
+}
+
+/// 0A000 for a statement nobody runs.
+fn unsupported(statement: &Statement) -> SqlError {
+    SqlError::unsupported(crate::statement::parse::shown(statement))
+}

@@ -1,0 +1,86 @@
+//! How a gateway makes sessions.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::{Securable, denied},
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    role::POSTGRES,
+};
+use futures::FutureExt;
+
+use super::{LocalSession, Session};
+use crate::{config::Startup, gateway::Gateway, login};
+
+impl Gateway {
+    /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
+    pub async fn administer(self: &Arc<Self>, statement: &str) -> SqlResult<()> {
+        let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+        let done = async {
+            session.simple(statement).await?;
+            while session.next().await?.is_some() {}
+            Ok(())
+        }
+        .boxed()
+        .await;
+        session.close().await;
+        done
+    }
+
+    /// A session of `postgres` in a database.
+    pub(crate) fn administrator(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+        let catalog = self.leased_catalog()?;
+        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
+        let database = catalog.current().database(database)?;
+        Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
+    }
+
+    /// A session for a client that has shown its [`Gateway::proof`]. 28000 for a role that may not log in, 3D000 for a database that does not
+    /// exist, 42501 without CONNECT, 53300 past the role's or the database's limit on this node, 57P03 before the start.
+    pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
+        let catalog = self.leased_catalog()?;
+        let current = catalog.current();
+        let role = login::admit(current.roles(), &startup.user)?;
+        let name = &startup.database;
+        let Some(database) = current.databases().find(|known| known.name == *name) else {
+            let message = format!("database \"{name}\" does not exist");
+            return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
+        };
+        if !database.connects {
+            let message = format!("database \"{name}\" is not currently accepting connections");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).fatal());
+        }
+        if catalog.of(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
+            let error = denied(format!("permission denied for database \"{name}\""));
+            return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
+        }
+        let id = database.id;
+        let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        for (kind, name, limit, sessions) in [
+            ("role", &role.name, role.connection_limit, self.backends().count(|backend| backend.role == role.oid)),
+            (
+                "database",
+                name,
+                current.roles().database_limit(id),
+                self.backends().count(|backend| backend.database.id == id),
+            ),
+        ] {
+            if !role.superuser && usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
+                return Err(SqlError::new(
+                    SqlState::TOO_MANY_CONNECTIONS,
+                    format!("too many connections for {kind} \"{name}\""),
+                )
+                .fatal());
+            }
+        }
+        Ok(session)
+    }
+
+    /// [`Gateway::connect`] for a caller in this process.
+    pub fn connect_local(self: &Arc<Self>, startup: Startup) -> SqlResult<LocalSession> {
+        self.connect(startup).map(LocalSession::new)
+    }
+}

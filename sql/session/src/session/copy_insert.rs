@@ -1,0 +1,114 @@
+//! COPY FROM through the executor. The rows are stored as they arrive, and one INSERT reads them when the last has come.
+//! So statement triggers fire once, AFTER triggers see all rows, and rules stay aside, as in PostgreSQL.
+
+use std::{borrow::Cow, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult},
+    name::quoted,
+    names,
+    types::{Datum, values},
+};
+use executor::plan_cache::CachedQuery;
+use parking_lot::Mutex;
+use pg::{CallScope, Statement};
+use table::spill::RowStore;
+
+use super::{Session, query::QueryOptions};
+use crate::{copy::columns_of, statement::CopyStatement};
+
+/// The alias of the copied rows in the INSERT.
+const ALIAS: &str = "copied";
+
+/// The INSERT of a COPY, and its rows so far.
+pub(super) struct CopyInsert {
+    table: Table,
+    /// The positions of the copied columns.
+    columns: Vec<usize>,
+    /// WHERE.
+    condition: Option<String>,
+    rows: RowStore,
+}
+
+impl CopyInsert {
+    /// Reports the mistakes of WHERE before any row is read.
+    pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
+        let (columns, rows) = (columns_of(table, &copy.what.columns)?, RowStore::new(&session.gateway.config().spill));
+        let insert = CopyInsert { table: Arc::clone(table), columns, condition: copy.what.condition.clone(), rows };
+        insert.analyze(session).map(|_| insert)
+    }
+
+    /// Adds the values of the copied columns. 53100 when the disk is full.
+    pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
+        let row =
+            row.iter().zip(&self.columns).map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
+        self.rows.push(&row.collect::<SqlResult<Vec<_>>>()?)
+    }
+
+    /// Runs the INSERT, and returns the number of rows that it has stored.
+    pub fn run(self, session: &mut Session) -> SqlResult<u64> {
+        let mut query = self.analyze(session)?;
+        while !session.lock_query(&query)? {
+            query = self.analyze(session)?;
+        }
+        let options =
+            QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
+        let count = session.run_query(&query, Vec::new(), options, |_, _| Ok(true)).map_err(SqlError::without_position);
+        session.return_sequence_values().and(count)
+    }
+
+    /// A subquery of one row of these columns.
+    fn row_of(&self, columns: &[usize]) -> String {
+        let targets = columns
+            .iter()
+            .zip(1..)
+            .map(|(at, number)| format!("${number} AS {}", quoted(&self.table.columns[*at].name)));
+        format!("(SELECT {})", Vec::from_iter(targets).join(", "))
+    }
+
+    fn analyze(&self, session: &Session) -> SqlResult<Arc<CachedQuery>> {
+        let (table, catalog, facts) = (&self.table, session.snapshot(), session.facts());
+        let (schema, name, all) =
+            (quoted(&table.schema), quoted(&table.name), Vec::from_iter(table.visible().map(|(at, _)| at)));
+        let list = Vec::from_iter(self.columns.iter().map(|at| quoted(&table.columns[*at].name))).join(", ");
+        let list = if list.is_empty() { list } else { format!("({list}) OVERRIDING SYSTEM VALUE") };
+        let insert =
+            format!("INSERT INTO {schema}.{name} {list} SELECT * FROM {} AS {ALIAS}", self.row_of(&self.columns));
+        let filter = self
+            .condition
+            .as_ref()
+            .map(|condition| format!("SELECT * FROM {} AS {name} WHERE {condition}", self.row_of(&all)));
+        let names = names::of(
+            &format!("{insert}; {}", filter.as_deref().unwrap_or_default()),
+            &without_rules(&catalog, table),
+        )?;
+        let analyze = |sql: &str, columns: &[usize]| {
+            // The assignment to a domain then checks NULL too.
+            let base_type = |at: &usize| pg::types::below_domains(table.columns[*at].column_type.pg_type.oid(), -1).0;
+            let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::internal("COPY has made no statement"))?;
+            let statement = Statement::new(
+                &parsed,
+                Arc::clone(&names),
+                &Vec::from_iter(columns.iter().map(base_type)),
+                false,
+                &facts,
+            )?;
+            SqlResult::Ok(statement.check_privileges().map(|()| statement)?)
+        };
+        let filter = filter.map(|sql| analyze(&sql, &all)).transpose().map_err(SqlError::without_position)?;
+        let statement = analyze(&insert, &self.columns).map_err(SqlError::without_position)?;
+        CachedQuery::new(statement.into_copy(ALIAS, filter), insert.into(), &catalog)
+    }
+}
+
+/// The catalog without the rules of a table, which the analyser would want to apply.
+fn without_rules<'a>(catalog: &'a CatalogSnapshot, table: &Table) -> Cow<'a, CatalogSnapshot> {
+    let mut rest = Cow::Borrowed(catalog);
+    for rule in catalog.users_of(table.id).filter(|user| user.kind == pg::ObjectKind::Rule && user.goes_with(table.id))
+    {
+        rest.to_mut().private = true;
+        rest.to_mut().remove_object(rule.id);
+    }
+    rest
+}

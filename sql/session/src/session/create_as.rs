@@ -1,0 +1,132 @@
+//! CREATE TABLE AS and SELECT INTO: the table is made and filled in one transaction.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::Class,
+    error::{SqlError, SqlResult},
+    types::{Datum, PgType},
+};
+use futures::future::BoxFuture;
+use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl};
+use sqlparser::ast::Statement;
+
+use super::{
+    Session,
+    command::SchemaStatement,
+    portal::{Portal, Running},
+};
+use crate::{
+    ddl::{materialized::Change, type_name},
+    statement::{Command, parse_one},
+};
+
+/// What has become of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Made {
+    /// There was one, and IF NOT EXISTS.
+    Nothing,
+    /// It has no rows.
+    Empty,
+    /// It has so many.
+    Filled(u64),
+}
+
+impl Session {
+    /// Runs one. `single`: outside of a transaction and alone in its message.
+    pub(super) fn create_as<'a>(
+        &'a mut self,
+        create: &'a CreateTableAs,
+        (types, params): (&'a [PgType], &'a [Datum]),
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            self.open(false)?;
+            let made = match parse_one(&create.query)? {
+                Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
+                    let (prepared, params) = self.executed(&statement)?;
+                    let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
+                    self.make_and_fill(&create, (&prepared.plan.param_types, &params), false).await?
+                }
+                _ => self.make_and_fill(create, (types, params), false).await?,
+            };
+            if single {
+                self.commit().await?;
+            }
+            Ok(Running::done(match made {
+                Made::Filled(count) => format!("SELECT {count}"),
+                Made::Nothing | Made::Empty => "CREATE TABLE AS".to_owned(),
+            }))
+        })
+    }
+
+    /// Creates the table or the materialized view, and inserts the query's rows.
+    pub(super) async fn make_and_fill(
+        &mut self,
+        create: &CreateTableAs,
+        (types, params): (&[PgType], &[Datum]),
+        is_view: bool,
+    ) -> SqlResult<Made> {
+        let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
+        let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
+        // The new table must not hide a relation from its own query, so it may get its name last.
+        let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
+        if may_hide {
+            name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
+            table.name.name.clone_from(&name.name);
+        }
+        let notices = self.notices.len();
+        self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
+        // The only notice of such a CREATE TABLE is that of IF NOT EXISTS.
+        if self.notices.len() > notices {
+            return Ok(Made::Nothing);
+        }
+        let made = match create.with_data {
+            true => {
+                Made::Filled(self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?)
+            }
+            false => Made::Empty,
+        };
+        if is_view {
+            let change = Change::Close {
+                name: &name,
+                query: Some((&create.query, &create.columns)),
+                populated: create.with_data,
+            };
+            self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        }
+        if may_hide {
+            let actions = vec![AlterAction::Rename(wanted.clone())];
+            let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
+            self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
+        }
+        Ok(made)
+    }
+
+    /// The columns of the new table. `types` are those of the query's parameters.
+    fn result_columns(&mut self, create: &CreateTableAs, types: &[PgType]) -> SqlResult<Vec<ColumnDefinition>> {
+        let query = parse_one(&create.query)
+            .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
+        let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
+        let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
+        if create.columns.len() > fields.len() {
+            return Err(SqlError::syntax("too many column names were specified"));
+        }
+        let column = |(at, field): (usize, &crate::field::Field)| {
+            let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
+            let column_type = match field.column_type.pg_type {
+                PgType::Unknown => PgType::Text.plain(),
+                _ => field.column_type,
+            };
+            ColumnDefinition { name, type_name: Some(type_name::of(column_type)), ..ColumnDefinition::default() }
+        };
+        Ok(fields.iter().enumerate().map(column).collect())
+    }
+
+    /// Runs a statement that changes rows, for another statement.
+    pub(super) async fn fill(&mut self, text: String, (types, params): (&[PgType], &[Datum])) -> SqlResult<Running> {
+        let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
+        let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
+        self.start(&mut portal, false).await
+    }
+}

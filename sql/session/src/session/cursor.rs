@@ -1,0 +1,309 @@
+//! DECLARE, FETCH, MOVE and CLOSE, for clients and for PL/pgSQL.
+//!
+//! A cursor is a portal like those of the extended protocol, in the same name space. Its query sees the tables as they were when
+//! it was opened. It ends with its transaction, unless it is held: then COMMIT stores the rows that are left.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, Format, PgType},
+};
+use executor::plan_cache::CachedQuery;
+use pg::{Fetch, Motion};
+use sqlparser::ast::{CloseCursor, Statement};
+
+use super::{
+    RowBatch, Session, Step,
+    command::command_fields,
+    output::RowBuffer,
+    portal::{CursorOptions, Hold, Portal, Prepared, Progress, Running, Source, Tag, check_count},
+    query::RunningQuery,
+    query_portal::QueryRows,
+    scroll::{CursorRows, forward_only},
+};
+use crate::{
+    field::Field,
+    plan::{QueryStatement, StatementPlan},
+    statement::{
+        Command, DeclareStatement,
+        identifier::{folded, relation_name},
+    },
+    thread,
+};
+
+fn no_cursor(name: &str) -> SqlError {
+    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
+}
+
+impl Session {
+    fn check_new_cursor(&self, name: &str) -> SqlResult<()> {
+        if self.portals.contains_key(name) {
+            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+        }
+        check_count(self.portals.len(), "portals")
+    }
+
+    /// DECLARE. `single`: it is all of its transaction.
+    pub(super) fn declare(
+        &mut self,
+        (declare, text): (&DeclareStatement, &str),
+        types: Vec<PgType>,
+        params: Vec<Datum>,
+        single: bool,
+    ) -> SqlResult<Running> {
+        let cursor = &declare.cursor;
+        if single && !cursor.hold {
+            let message = "DECLARE CURSOR can only be used in transaction blocks";
+            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.check_new_cursor(&cursor.name)?;
+        // A key plan can neither scroll nor lock its rows one by one.
+        let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
+        let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
+        let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
+        let mut portal = Portal {
+            cursor: Some(CursorOptions { scroll, is_binary: cursor.binary, is_pinned: false }),
+            hold: if cursor.hold { Hold::Wanted } else { Hold::No },
+            is_paged: true,
+            savepoints: self.transaction.savepoint_count(),
+            ..Portal::new(Arc::new(Prepared { named: Some(self.named_now(text, true)), ..prepared }), params)
+        };
+        portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
+        self.portals.insert(cursor.name.clone(), portal);
+        if single {
+            thread::block_on(self.hold_cursors())??;
+        }
+        Ok(Running { single, ..Running::done("DECLARE CURSOR") })
+    }
+
+    /// OPEN of PL/pgSQL. `scroll`: SCROLL or NO SCROLL. 42P03.
+    pub(super) fn open_cursor(&mut self, name: String, running: RunningQuery, scroll: Option<bool>) -> SqlResult<()> {
+        self.check_new_cursor(&name)?;
+        running.fix_snapshot(self)?;
+        let query = Arc::clone(&running.query);
+        let plan = Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?);
+        let named = Some(self.named_now(query.text(), true));
+        let prepared = Arc::new(Prepared { named, ..Prepared::new(query.text().to_string(), plan) });
+        let mut source =
+            QueryRows { query, running: Some(running), rows: CursorRows::new(scroll, &self.gateway.config().spill) };
+        if source.query.writes {
+            self.materialize(&mut source)?;
+        }
+        let running = Running {
+            source: Source::Query(Box::new(source)),
+            ..Running::new(self.shape(&prepared.plan), Tag::Select)
+        };
+        let portal = Portal {
+            progress: Progress::Running(Box::new(running)),
+            cursor: Some(CursorOptions { scroll, is_binary: false, is_pinned: false }),
+            savepoints: self.transaction.savepoint_count(),
+            ..Portal::new(prepared, Vec::new())
+        };
+        self.portals.insert(name, portal);
+        Ok(())
+    }
+
+    /// A name that no portal has.
+    pub(super) fn new_cursor_name(&mut self) -> String {
+        loop {
+            self.transaction.unnamed_cursors += 1;
+            let name = format!("<unnamed portal {}>", self.transaction.unnamed_cursors);
+            if !self.portals.contains_key(&name) {
+                return name;
+            }
+        }
+    }
+
+    /// The cursor of a running FOR loop is pinned: it cannot be closed, and outlives a COMMIT in the loop.
+    pub(super) fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
+        if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.portals.get_mut(name) {
+            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { Hold::Wanted } else { Hold::No });
+        }
+    }
+
+    /// The query of a cursor. 34000.
+    pub(super) fn cursor_query(&self, name: &str) -> SqlResult<Arc<CachedQuery>> {
+        self.portals.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
+    }
+
+    /// The result formats of a statement in a Query message: binary for FETCH from a BINARY cursor. Bind has formats of its own.
+    pub(super) fn simple_formats(&self, command: &Command) -> Vec<Format> {
+        let Command::Fetch(fetch) = command else { return Vec::new() };
+        let cursor = self.portals.get(&fetch.name).and_then(|portal| portal.cursor);
+        Vec::from_iter(cursor.filter(|cursor| cursor.is_binary).map(|_| Format::Binary))
+    }
+
+    /// The columns of FETCH, EXECUTE and SHOW; `None` for any other statement.
+    pub(super) fn named_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
+        match command {
+            Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
+            Command::Sql(statement) => {
+                let Statement::Execute { name: Some(name), .. } = &**statement else {
+                    return command_fields(statement);
+                };
+                self.statements.get(&relation_name(name).ok()?.name)?.plan.fields.clone()
+            }
+            _ => None,
+        }
+    }
+
+    /// Runs `work` on a portal, which is started first if it comes straight from Bind. After an error it can only be closed.
+    fn with_portal<T>(
+        &mut self,
+        name: &str,
+        work: impl FnOnce(&mut Session, &mut Portal) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor(name))?;
+        if matches!(portal.progress, Progress::New) {
+            portal.is_paged = true;
+            portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
+        }
+        let result = portal.check_runnable(&name).and_then(|()| work(self, &mut portal));
+        if result.is_err() {
+            portal.progress = Progress::Failed;
+        }
+        self.portals.insert(name, portal);
+        result
+    }
+
+    /// FETCH and MOVE of a client. The rows of FETCH are streamed.
+    pub(super) fn fetch_from(&mut self, fetch: &Fetch) -> SqlResult<Running> {
+        self.with_portal(&fetch.name, |session, portal| {
+            let mut left = match (portal.query_rows(), fetch.motion) {
+                (Some(source), motion) if fetch.moves => {
+                    return Ok(Running::done(format!("MOVE {}", session.move_over(source, motion)?)));
+                }
+                (Some(source), motion) => session.seek(source, motion)?,
+                (None, Motion::By(count @ 1..)) => count,
+                (None, _) => return Err(forward_only()),
+            };
+            if !fetch.moves {
+                let source = Source::Cursor { name: fetch.name.clone(), left };
+                return Ok(Running { source, ..Running::new(session.shape(&portal.plan), Tag::Fetch) });
+            }
+            let mut count = 0;
+            while left > 0 {
+                count += session.read_other_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
+            }
+            Ok(Running::done(format!("MOVE {count}")))
+        })
+    }
+
+    /// The next rows of a portal of the extended protocol that the executor does not run.
+    fn read_other_portal(&mut self, portal: &mut Portal, left: &mut i64) -> SqlResult<Option<RowBatch>> {
+        let step = thread::block_on(self.advance(portal, &mut Some(left.unsigned_abs())))??;
+        let batch = if let Some(Step::Rows(batch)) = step { Some(batch) } else { None };
+        *left = batch.as_ref().map_or(0, |batch| *left - batch.len() as i64);
+        Ok(batch)
+    }
+
+    /// Adds rows of a cursor to those that the running FETCH has ready.
+    pub(super) fn advance_cursor(&mut self, running: &mut Running, formats: &[Format]) -> SqlResult<()> {
+        let Source::Cursor { name, left } = &mut running.source else { return Ok(()) };
+        let batch = self.with_portal(name, |session, portal| {
+            let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
+            let mut buffer = RowBuffer::default();
+            session.read_rows(source, left, &mut buffer)?;
+            session.client_rows(&source.query, buffer, &running.shape, formats).map(Some)
+        })?;
+        running.ready.extend(batch);
+        running.is_drained = *left == 0;
+        Ok(())
+    }
+
+    /// FETCH of PL/pgSQL, or MOVE without `keeps_rows`. Returns the rows and their number.
+    pub(super) fn fetch_cursor(&mut self, name: &str, motion: Motion, keeps_rows: bool) -> SqlResult<(pg::Rows, u64)> {
+        self.with_portal(name, |session, portal| {
+            let source =
+                portal.query_rows().ok_or_else(|| SqlError::unsupported("FETCH from such a portal in a function"))?;
+            if !keeps_rows {
+                return session.move_over(source, motion).map(|count| (Vec::new(), count));
+            }
+            let (mut left, mut buffer) = (session.seek(source, motion)?, RowBuffer::default());
+            while left != 0 {
+                session.read_rows(source, &mut left, &mut buffer)?;
+            }
+            let (mut values, width) = (buffer.values.into_iter(), source.query.column_types.len());
+            Ok(((0..buffer.count).map(|_| values.by_ref().take(width).collect()).collect(), buffer.count as u64))
+        })
+    }
+
+    /// CLOSE.
+    pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<Running> {
+        match cursor {
+            CloseCursor::All => {
+                Vec::from_iter(self.portals.keys().cloned()).iter().try_for_each(|name| self.drop_cursor(name))?;
+                Ok(Running::done("CLOSE CURSOR ALL"))
+            }
+            CloseCursor::Specific { name } => self.drop_cursor(&folded(name)).map(|()| Running::done("CLOSE CURSOR")),
+        }
+    }
+
+    /// 34000; 24000 for a pinned cursor.
+    pub(super) fn drop_cursor(&mut self, name: &str) -> SqlResult<()> {
+        if self.portals.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
+            return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
+        }
+        self.portals.remove(name).map(drop).ok_or_else(|| no_cursor(name))
+    }
+
+    /// Portals and cursors end with the transaction that they were made in; those that were held at the end of another one stay.
+    pub(super) fn end_portals(&mut self) {
+        self.portals.retain(|_, portal| portal.hold == Hold::Done);
+    }
+
+    /// The transaction has ended. Its held cursors stay if it has committed, and the cursor of a procedure's loop stays in any case.
+    pub(super) fn end_cursors(&mut self, committed: bool) {
+        self.portals.retain(|_, portal| {
+            let Some(cursor) = portal.cursor else { return true };
+            if portal.hold == Hold::Stored && (committed || cursor.is_pinned) {
+                portal.hold = Hold::Done;
+            }
+            portal.hold == Hold::Done
+        });
+    }
+
+    /// Before a savepoint: reads the cursors to their end that ROLLBACK TO would disturb. It gives up row locks, and moves the
+    /// tables that this transaction has made.
+    pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
+        let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
+        let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
+        self.materialize_where(|portal| portal.plan.locks_rows() || portal.still_reads(unpublished, &catalog)).await
+    }
+
+    async fn materialize_where(&mut self, is_wanted: impl Fn(&Portal) -> bool) -> SqlResult<()> {
+        // A cursor's functions may open further cursors.
+        loop {
+            let found = self
+                .portals
+                .iter_mut()
+                .filter(|(_, portal)| is_wanted(portal))
+                .find_map(|(name, portal)| portal.query_rows()?.running.as_ref().map(|_| name.clone()));
+            let Some(name) = found else { return Ok(()) };
+            thread::enter().await?;
+            self.with_portal(&name, |session, portal| {
+                portal.query_rows().map_or(Ok(()), |source| session.materialize(source))
+            })?;
+        }
+    }
+
+    /// The transaction is about to commit: stores the rest of each held cursor, and ends the other portals. After an error the
+    /// transaction has been rolled back.
+    pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
+        if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == Hold::Wanted) {
+            if let Err(error) = Box::pin(self.materialize_where(|portal| portal.hold == Hold::Wanted)).await {
+                self.end_portals();
+                self.rollback();
+                return Err(error);
+            }
+            let held = self
+                .portals
+                .values_mut()
+                .filter(|portal| portal.hold == Hold::Wanted && !matches!(portal.progress, Progress::Failed));
+            held.for_each(|portal| (portal.hold, portal.savepoints) = (Hold::Stored, 0));
+        }
+        self.portals.retain(|_, portal| matches!(portal.hold, Hold::Stored | Hold::Done));
+        Ok(())
+    }
+}

@@ -1,0 +1,102 @@
+//! The session as a running statement sees it: the executor's [`Backend`], and the host of functions.
+
+use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
+
+use catalog::{error::SqlResult, system::table::SystemTable};
+use executor::{backend::Backend, plan_cache::CachedQuery};
+use pg::{CallScope, Names, Runtime};
+use planner::plan::{SystemRelation, SystemScan};
+use table::reader::Reader;
+
+use super::Session;
+use crate::cancel::Guard;
+
+/// Lends the session to a statement. A nested statement borrows it from here, and makes a host of its own.
+pub(super) struct SessionHost<'a> {
+    pub session: RefCell<&'a mut Session>,
+    pub guard: Guard,
+    pub scope: HostScope<'a>,
+    pub calls: super::calls::HostState,
+    pub inserts: super::write_host::NestedInserts,
+}
+
+/// Where expressions are computed. The default is outside of any query.
+#[derive(Clone, Copy)]
+pub(super) struct HostScope<'a> {
+    /// The running query.
+    pub query: Option<&'a CachedQuery>,
+    /// That query's view of the tables.
+    pub reader: Option<&'a Reader>,
+    /// The functions and triggers around it.
+    pub call: &'a CallScope,
+    /// The query is CALL or DO outside of a transaction block.
+    pub may_commit: bool,
+}
+
+impl Default for HostScope<'_> {
+    fn default() -> Self {
+        HostScope { query: None, reader: None, call: CallScope::top_level(), may_commit: false }
+    }
+}
+
+impl Session {
+    /// Runs `work`, which may compute any expression over `names`. The caller is on the session's thread.
+    pub(super) fn with_runtime<T>(
+        &mut self,
+        names: &Arc<Names>,
+        scope: HostScope<'_>,
+        work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let (facts, guard, depth) = (self.shared_facts(), self.guard(), self.settings.frames());
+        let host = SessionHost {
+            session: RefCell::new(self),
+            guard,
+            scope,
+            calls: Default::default(),
+            inserts: Default::default(),
+        };
+        let result = work(&host, &Runtime::new(&facts, names, &host));
+        let result = match (result, host.verify_carried_keys()) {
+            // The duplicate has come first.
+            (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
+                Err(error)
+            }
+            (result, _) => result,
+        };
+        drop(host);
+        // The functions of a cancelled statement never leave their frames.
+        self.leave_frames(depth);
+        // An error that has passed through a function has lost its severity.
+        result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
+    }
+}
+
+impl Backend for SessionHost<'_> {
+    fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        self.guard.block_on(future)
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        self.guard.check(0)
+    }
+
+    fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+        let session = self.session.borrow();
+        if let SystemRelation::Table { name, .. } = &scan.relation
+            && let Some(rows) = session.own_table(name)?
+        {
+            return Ok(Arc::new(rows));
+        }
+        let snapshot = session.snapshot();
+        self.guard.block_on(Box::pin(crate::system_rows::of_scan(scan, &snapshot, &session.backend.sequences, txn)))?
+    }
+
+    fn has_busy_neighbours(&self) -> bool {
+        let session = self.session.borrow();
+        session.gateway.is_busy_beside(&session.backend)
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.guard.clock.now().0
+    }
+}

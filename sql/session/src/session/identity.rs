@@ -1,0 +1,147 @@
+//! The roles that a session acts as (manual: SET ROLE, SET SESSION AUTHORIZATION, CREATE FUNCTION).
+//!
+//! ```text
+//!   login role ── SET SESSION AUTHORIZATION ──► session user ── SET ROLE ──► role ── SECURITY DEFINER ──► current user
+//! ```
+//!
+//! The first two steps are settings, so transactions and savepoints undo them. The last step is a frame, which ends with its function.
+//! Roles are held by oid: a session never passes to a new role with an old name.
+
+use catalog::{
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+
+use super::{
+    Session,
+    settings::{Identity, REPLICATION_ROLE, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION},
+    start_options,
+};
+use crate::config::Startup;
+
+impl Session {
+    /// Gives a new session its first settings: the defaults of its database and role, then those of the startup packet.
+    pub(super) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+        self.assign(SESSION_AUTHORIZATION, None, false)?;
+        let roles = self.snapshot().roles().clone();
+        for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
+            if let Err(error) = self.assign(&default.name, Some(&default.value), false) {
+                self.notices.push(error.with_severity(Severity::Warning));
+            }
+        }
+        for (name, value) in start_options::all(&startup.parameters)? {
+            self.assign(&name, Some(&value), false)?;
+        }
+        self.settings.begin();
+        self.changes = self.settings.reported();
+        Ok(())
+    }
+
+    /// Changes a setting, for SET, RESET and `set_config`. `value`: `None` is the session's first value. `local`: until the transaction ends.
+    pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+        let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
+        if value.is_some() {
+            self.check_setting(name, self.settings.actor().user)?;
+        }
+        self.before_setting();
+        let changes = match (of_identity, value) {
+            (Some(setting), _) => {
+                let identity = self.new_identity(setting, value)?;
+                self.settings.assume(identity, self.snapshot().roles())
+            }
+            (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
+            (None, None) => Vec::from_iter(self.settings.reset(name)?),
+        };
+        self.changes.extend(changes);
+        if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
+            self.schema_changes += 1;
+        }
+        if !local {
+            self.after_setting(name);
+        }
+        Ok(())
+    }
+
+    /// 42501 for a setting that only superusers may change.
+    pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
+        match name.eq_ignore_ascii_case(REPLICATION_ROLE) && !self.snapshot().roles().is_superuser(user) {
+            true => Err(denied(format!("permission denied to set parameter \"{REPLICATION_ROLE}\""))),
+            false => Ok(()),
+        }
+    }
+
+    /// 22023 for an unknown role, 42501 for a role that the session may not become.
+    fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
+        if self.settings.definer().is_some() {
+            return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
+        }
+        let (catalog, login) = (self.snapshot(), self.backend.role);
+        let session_user = self.settings.identity().session_user;
+        let Some(name) = name.filter(|name| setting != ROLE || *name != "none") else {
+            let role = self
+                .settings
+                .first_identity()
+                .role
+                .filter(|role| name.is_none() && catalog.is_member(session_user, *role));
+            return Ok(if setting == ROLE {
+                Identity { session_user, role }
+            } else {
+                Identity { session_user: login, role: None }
+            });
+        };
+        let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
+        let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
+        match setting {
+            ROLE if catalog.is_member(session_user, role) => Ok(Identity { session_user, role: Some(role) }),
+            ROLE => Err(denied(format!("permission denied to set role \"{name}\""))),
+            _ if role == login || catalog.roles().is_superuser(login) => {
+                Ok(Identity { session_user: role, role: None })
+            }
+            _ => Err(denied(format!("permission denied to set session authorization \"{name}\""))),
+        }
+    }
+
+    /// SET LOCAL has a transaction to last for. Warns otherwise.
+    pub(super) fn admits_local(&mut self, single: bool) -> SqlResult<bool> {
+        if single {
+            let message = "SET LOCAL can only be used in transaction blocks";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            return Ok(false);
+        }
+        self.open(false).map(|_| true)
+    }
+
+    /// Begins a frame with settings (`name=value`) and maybe another current user. Returns the argument for [`Session::leave_frames`].
+    pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
+        // The end of the transaction must not bring the frame's settings back.
+        self.before_setting();
+        let (depth, catalog) = (self.settings.frames(), self.snapshot());
+        for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
+            self.check_setting(name, user.unwrap_or(catalog.user()))?;
+        }
+        let user = user.map(|user| (user, catalog.roles().name_of(user)));
+        self.settings.enter_frame(settings, user).inspect_err(|_| self.leave_frames(depth))?;
+        Ok(depth)
+    }
+
+    /// Ends all frames but the first `depth`.
+    pub(super) fn leave_frames(&mut self, depth: usize) {
+        self.settings.leave_frames(depth);
+    }
+
+    /// The session may end or cancel the sessions of the role with this name. 42501.
+    pub(super) fn check_signal(&self, target: &str, terminate: bool) -> SqlResult<()> {
+        let catalog = self.snapshot();
+        let (verb, what, done) =
+            if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
+        let may = |role: u32| catalog.acts_as(catalog.user(), role);
+        match catalog.roles().named(target) {
+            _ if catalog.is_superuser() => Ok(()),
+            Some(role) if !role.superuser && (may(role.oid) || may(catalog::role::SIGNAL_BACKEND)) => Ok(()),
+            Some(role) if !role.superuser => Err(denied(format!(
+                "must be a member of the role whose {what} is being {done} or member of pg_signal_backend"
+            ))),
+            _ => Err(denied(format!("must be a superuser to {verb} superuser {what}"))),
+        }
+    }
+}

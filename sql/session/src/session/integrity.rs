@@ -1,0 +1,144 @@
+//! `flaredb.check_table` and `flaredb ctl check`: the privileges, the locks and the snapshot of an integrity check ([`crate::integrity`]).
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    access::denied,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    system::{oids, privileges},
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
+use futures::FutureExt;
+use kv::Txn;
+use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
+use table::reader::Reader;
+
+use super::{Session, evaluator::SessionEvaluator};
+use crate::{
+    gateway::Gateway,
+    integrity::{self, Fault, MAX_FAULTS},
+};
+
+const FUNCTION: &str = "flaredb.check_table";
+/// The database of a table that `ctl check` names without one.
+const DEFAULT_DATABASE: &str = "postgres";
+
+/// The tables that a check reads: the table with this id, its partitions, and the tables that they reference.
+fn tables_read(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
+    let reached = catalog.with_partitions(table).into_iter().flat_map(|member| catalog.reached_by_insert(member.id));
+    reached.map(|(id, _)| id).collect()
+}
+
+/// The table with this oid. 42809 for another kind of relation, 42P01 for an unknown oid.
+fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
+    if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
+        return Ok(table);
+    }
+    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(known, _)| *known == oid);
+    Err(match index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name)) {
+        Some(name) => {
+            SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view"))
+        }
+        None => SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")),
+    })
+}
+
+/// 42501 unless the user may read every row and column of the table, because faults show rows.
+fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
+    catalog.check_columns(table, &[], acl::SELECT)?;
+    if catalog.has_row_security(table, catalog.user()) {
+        let message = format!("query would be affected by row-level security policy for table \"{}\"", table.name);
+        return Err(denied(message));
+    }
+    Ok(())
+}
+
+impl Session {
+    /// Answers [`pg::check_table::NAME`]: the faults of the table with this oid, as one `text[]` with three elements for each.
+    pub(super) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
+        let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
+        let faults = self.check_table(oid).await?;
+        let texts = faults.into_iter().flat_map(|fault| [fault.kind.name().to_owned(), fault.object, fault.detail]);
+        Ok(Datum::Other(pg::io::send(pg::oid::TEXT_ARRAY, &privileges::array(texts))?.into()))
+    }
+
+    async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
+        if self.is_past() {
+            return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
+        }
+        loop {
+            let catalog = self.snapshot();
+            let table = table_of(&catalog, oid)?;
+            authorize(&catalog, table)?;
+            let tables = tables_read(&catalog, table.id);
+            self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            let (reader, _) = self.newest_reader(&tables).await?;
+            // The descriptors must be those of the snapshot, and the locks do not keep off every change.
+            let newest = self.snapshot();
+            if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
+                let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
+                let (guard, evaluator) = (self.guard(), SessionEvaluator::new(self));
+                let faults =
+                    guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
+                return self.checked().map(|()| faults);
+            }
+        }
+    }
+
+    /// Like [`Session::reader`], at a snapshot that is taken now. A serializable transaction stays at its own snapshot:
+    /// 40001 if one of `tables` has had another form since.
+    pub(super) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
+        let (reader, filling) = self.reader().await?;
+        let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
+        let read_ts = reader.main().read_ts().await?;
+        if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
+            return Err(SqlError::serialization("A table was changed since the transaction began."));
+        }
+        Ok((reader, filling))
+    }
+
+    /// Checks the named table, or without a name all permanent tables, each in a transaction of its own.
+    async fn check_database(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
+        self.catalog.held().await?;
+        let catalog = self.snapshot();
+        let tables: Vec<&Table> = match name {
+            "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),
+            _ => vec![table_of(&catalog, oids::relation(&catalog, name)?)?],
+        };
+        for table in tables {
+            self.begin_statement(FUNCTION)?;
+            self.open(false)?;
+            let faults = self.check_table(oids::of(table.id)).await;
+            self.rollback();
+            if faults.is_err() && self.snapshot().by_id(table.id).is_none() {
+                continue;
+            }
+            response.tables += 1;
+            for Fault { kind, object, detail } in faults?.into_iter().take(MAX_FAULTS - response.faults.len()) {
+                let (database, table) = (self.backend.database.name.clone(), table.shown_name());
+                response.faults.push(TableFault { database, table, kind: kind.name().to_owned(), object, detail });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Gateway {
+    /// Checks the integrity of tables for an administrator, and returns the first [`MAX_FAULTS`] faults.
+    /// 3D000 and 42P01 for names that do not exist.
+    pub async fn check_tables(self: &Arc<Self>, request: &CheckTablesRequest) -> SqlResult<CheckTablesResponse> {
+        let databases: Vec<String> = match (request.database.as_str(), request.table.as_str()) {
+            ("", "") => self.known_catalog().databases().map(|database| database.name.clone()).collect(),
+            ("", _) => vec![DEFAULT_DATABASE.to_owned()],
+            (name, _) => vec![name.to_owned()],
+        };
+        let mut response = CheckTablesResponse::default();
+        for database in databases {
+            self.administrator(&database)?.check_database(&request.table, &mut response).boxed().await?;
+        }
+        Ok(response)
+    }
+}

@@ -1,0 +1,318 @@
+//! A client's session: statements in, [`Step`]s out.
+//!
+//! ```text
+//!   parse ─▶ Prepared ─ bind ─▶ Portal ─ execute ─▶ next, next, … ─▶ Done
+//!   simple ─▶ each statement of the text the same way, with its own portal
+//! ```
+//!
+//! The session knows PostgreSQL's rules of transactions, statements and portals; it does not know the wire. It is fed one message after
+//! another (`&mut self`), and rows leave it a batch at a time, so that a slow client holds back the scan and not memory.
+//!
+//! A future is copied whenever it is made, so rare steps of the usual statements are boxed. A test holds the sizes.
+//!
+//! | file | |
+//! | --- | --- |
+//! | `transaction` | BEGIN to COMMIT, schema changes included |
+//! | `query`, `host` | one statement in the executor, at any depth |
+//! | `query_portal`, `output`, `cursor`, `scroll` | its rows on their way to the client |
+//! | `connect`, `local` | new sessions |
+//! | `run` | statements on rows, with their retries |
+//! | `command` | everything else: SET, DDL, PREPARE … |
+//! | `identity` | the roles that the session acts as |
+//! | `own` | statements without a plan, a file each |
+//! | `constraints` | what is checked at COMMIT |
+//! | `access_mode` | READ ONLY |
+//! | `integrity` | `flaredb.check_table` |
+//! | `copy` | COPY |
+//! | `staging` | bulk loads of COPY and INSERT … SELECT |
+//! | `past` | AS OF SYSTEM TIME |
+//! | `table_locks` | LOCK TABLE, and waiting for tables |
+//! | `tables_in_use` | DDL under the transaction's own cursors and deferred checks |
+//! | `extended` | the messages of the extended protocol |
+//! | `called` | functions that ask the session |
+//! | `sizes` | `pg_table_size` and its kin |
+//! | `tables` | system tables about the session |
+//! | `temporary` | the end of temporary tables |
+//! | `triggers` | triggers of TRUNCATE, deferred triggers |
+
+mod access_mode;
+mod batch;
+mod called;
+mod calls;
+mod clock;
+mod command;
+mod connect;
+mod constraints;
+mod copy;
+mod copy_insert;
+mod create_as;
+mod cumulative;
+mod cursor;
+mod evaluator;
+mod explain;
+mod extended;
+mod host;
+mod identity;
+mod idle_settings;
+mod integrity;
+mod local;
+mod nested;
+mod output;
+mod own;
+mod past;
+mod portal;
+mod query;
+mod query_portal;
+mod regions;
+mod revalidate;
+mod run;
+mod savepoint;
+mod scroll;
+mod search_path;
+pub mod settings;
+mod simple;
+mod sizes;
+mod snapshots;
+mod staging;
+mod start_options;
+pub mod step;
+mod table_locks;
+mod tables;
+mod tables_in_use;
+mod temporary;
+mod transaction;
+mod triggers;
+mod write_host;
+mod zone;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    Database, LeasedCatalog,
+    error::{SqlError, SqlResult},
+    table_locks::SessionId,
+};
+use futures::{FutureExt, future::BoxFuture};
+use kv::Instant;
+use proto::wire::SessionState;
+
+use self::{
+    batch::Batch,
+    copy::CopyIn,
+    portal::{Portal, Prepared},
+    settings::Settings,
+    simple::Queue,
+    transaction::{State, Transaction},
+};
+use crate::{
+    backend::Backend, cancel::CancelToken, config::Startup, field::Field, gateway::Gateway, table_locks::TableLocks,
+    thread,
+};
+
+pub use local::LocalSession;
+pub use step::{CopyFormat, RowBatch, RowShape, Step};
+
+/// How long a closing session waits for the locks that it needs to drop its temporary objects.
+const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
+
+/// For ReadyForQuery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionStatus {
+    /// `I`
+    Idle,
+    /// `T`
+    InTransaction,
+    /// `E`: only ROLLBACK gets out.
+    Failed,
+}
+
+/// What Describe says about a prepared statement.
+#[derive(Clone, Debug)]
+pub struct StatementDescription {
+    /// Types of the parameters.
+    pub param_oids: Vec<u32>,
+    /// Columns of the result; `None` for NoData.
+    pub fields: Option<Arc<[Field]>>,
+}
+
+/// What [`Session::next`] goes on with.
+enum Active {
+    Nothing,
+    /// A portal of the extended protocol, and how many rows it may still give.
+    Portal(String, Option<u64>),
+    /// The statements of a Query message.
+    Simple(Box<Queue>),
+    /// The same, while they are one transaction that may be repeated.
+    Batch(Box<Batch>),
+}
+
+/// One connection's session. Not shared: the protocol feeds it one message after another.
+///
+/// The future that owns it must run in a [`thread::SessionThread`]. [`LocalSession`] does that for each call.
+pub struct Session {
+    gateway: Arc<Gateway>,
+    catalog: Arc<LeasedCatalog>,
+    backend: Arc<Backend>,
+    settings: Settings,
+    transaction: Transaction,
+    statements: BTreeMap<String, Arc<Prepared>>,
+    portals: BTreeMap<String, Portal>,
+    active: Active,
+    copy_in: Option<Box<CopyIn>>,
+    notices: Vec<SqlError>,
+    changes: Vec<(String, String)>,
+    deadline: Option<Instant>,
+    /// It has made temporary tables.
+    has_temporary: bool,
+    /// Counts the changes of what names mean to the session: of the schema, the search path, the user.
+    schema_changes: u64,
+    view: search_path::View,
+}
+
+impl Session {
+    pub(crate) fn new(
+        gateway: Arc<Gateway>,
+        catalog: Arc<LeasedCatalog>,
+        (startup, role, database): (&Startup, u32, Database),
+    ) -> SqlResult<Self> {
+        let backend = gateway.enter((startup, role, database), &catalog);
+        let me = SessionId { gateway: gateway.id(), pid: backend.pid };
+        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
+        let transaction = Transaction {
+            state: State::Idle,
+            fence: catalog.fence(backend.pid),
+            tables,
+            message_us: None,
+            unnamed_cursors: 0,
+            active_queries: Vec::new(),
+            fills: Default::default(),
+            was_ended_by_procedure: false,
+            nextval_calls: 0,
+            snapshot_catalog: None,
+
+            round_trips: None,
+            cumulative: None,
+            lock_release: None,
+        };
+        let mut session = Session {
+            gateway,
+            catalog,
+            changes: Vec::new(),
+            settings: Settings::default(),
+            backend,
+            transaction,
+            statements: BTreeMap::new(),
+            portals: BTreeMap::new(),
+            active: Active::Nothing,
+            copy_in: None,
+            notices: Vec::new(),
+            deadline: None,
+            has_temporary: false,
+            schema_changes: 0,
+            view: search_path::View::default(),
+        };
+        let clock = clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
+        session.settings.format.clock = Some(Arc::new(clock));
+        session.begin_settings(startup).map_err(SqlError::fatal)?;
+        session.backend.set_application_name(session.settings.show("application_name")?);
+        Ok(session)
+    }
+
+    /// The next step of what `execute` or `simple` started; `None` at its end.
+    pub async fn next(&mut self) -> SqlResult<Option<Step>> {
+        match std::mem::replace(&mut self.active, Active::Nothing) {
+            Active::Nothing => Ok(None),
+            Active::Portal(name, left) => self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None),
+            Active::Batch(batch) => self.next_of_batch(batch).boxed().await.inspect_err(|_| self.end_implicit()),
+            Active::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
+                self.copy_in = None;
+                self.end_implicit();
+            }),
+        }
+    }
+
+    /// Makes the session usable after one of its methods has panicked, and returns the statement's error (XX000).
+    ///
+    /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
+    pub fn recover_from_panic(&mut self) -> SqlError {
+        let explicit = self.in_block();
+        (self.active, self.copy_in) = (Active::Nothing, None);
+        (self.transaction.active_queries, self.transaction.fills) = Default::default();
+        self.leave_frames(0);
+        self.end_portals();
+        self.rollback();
+        if explicit {
+            self.transaction.state = transaction::State::Failed { explicit, kept: None };
+        }
+        SqlError::internal("internal error: the statement was ended, see the server's log")
+    }
+
+    /// Whether a transaction is open.
+    pub fn status(&self) -> TransactionStatus {
+        self.transaction.status()
+    }
+    /// Completes with a fatal error when the client, from now on, has been silent for too long: 25P03 in a transaction, 57P05 outside.
+    pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
+        let (limit, error) = match self.status() {
+            TransactionStatus::Idle => (self.settings.typed.idle_session_timeout?, SqlError::idle_session()),
+            _ => (self.settings.typed.idle_in_transaction_timeout?, SqlError::idle_in_transaction()),
+        };
+        Some(self.gateway.config().clock.sleep(limit).map(|()| error).boxed())
+    }
+
+    /// For ReadyForQuery: the session waits for the client now.
+    pub fn rest(&mut self) -> TransactionStatus {
+        let status = self.status();
+        let state = match status {
+            TransactionStatus::Idle => SessionState::Idle,
+            TransactionStatus::InTransaction => SessionState::IdleInTransaction,
+            TransactionStatus::Failed => SessionState::IdleInFailedTransaction,
+        };
+        thread::note_ready_for_query();
+        self.backend.rests(state, self.gateway.now_us());
+        status
+    }
+    /// The session as others see it.
+    pub fn backend(&self) -> &Arc<Backend> {
+        &self.backend
+    }
+    /// Cancels the running statement from another task, or ends the session.
+    pub fn cancel_token(&self) -> CancelToken {
+        self.backend.cancel.clone()
+    }
+    /// Notices since the last call, to be sent before the next step's message.
+    pub fn take_notices(&mut self) -> Vec<SqlError> {
+        let mut notices = std::mem::take(&mut self.notices);
+        notices.extend(self.backend.take_notices());
+        notices.retain(|notice| self.settings.shows(notice.severity));
+        notices
+    }
+    /// ParameterStatus messages since the last call (after connect: all that are reported).
+    pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
+        let changes = std::mem::take(&mut self.changes);
+        if let Some((_, name)) = changes.iter().rfind(|(setting, _)| setting == "application_name") {
+            self.backend.set_application_name(name);
+        }
+        changes
+    }
+    /// Ends the session: rolls back what is open, and drops its temporary objects. Dropping the session only rolls back.
+    pub async fn close(&mut self) {
+        (self.active, self.copy_in) = (Active::Nothing, None);
+        self.portals.clear();
+        self.rollback();
+        self.backend.cancel.begin_closing();
+        self.settings.typed.lock_timeout = None;
+        self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
+        self.drop_temporary().await;
+        tracing::debug!(user = %self.backend.user, gateway = self.gateway.id(), "session closed");
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.rollback();
+        self.transaction.tables.end(None);
+        self.backend.advisory.end();
+        self.gateway.leave(&self.backend);
+    }
+}

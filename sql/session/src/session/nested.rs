@@ -1,0 +1,241 @@
+//! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a procedure.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState, outside},
+    names,
+};
+use executor::{execution::Demand, plan_cache::CachedQuery};
+use pg::{
+    CallScope, Motion, Names, Rows, Value,
+    call_scope::SnapshotChoice,
+    host::{NestedStatement, StatementHost, invalid_termination},
+};
+use table::reader::Reader;
+
+use super::{Session, host::SessionHost, query::QueryOptions};
+use crate::thread;
+
+/// The name of the savepoint at this position that a block with EXCEPTION has set. No statement can say it.
+fn block_name(position: usize) -> String {
+    format!("\0{position}")
+}
+
+impl SessionHost<'_> {
+    /// The text that other sessions see while they wait for this one.
+    fn shown_text(&self) -> Arc<str> {
+        self.scope
+            .query
+            .map_or_else(|| self.session.borrow().backend.current_query().into(), |query| Arc::clone(query.text()))
+    }
+
+    fn cached_query<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s Arc<CachedQuery>> {
+        if nested.plans.get().is_none() {
+            let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
+                .map_err(outside)?;
+            nested.plans.get_or_init(|| Box::new(query));
+        }
+        nested
+            .plans
+            .get()
+            .and_then(|plans| plans.downcast_ref())
+            .ok_or_else(|| pg::Error::internal("a statement has foreign plans"))
+    }
+
+    /// How a statement of a function with this scope runs.
+    fn nested_options(&self, session: &mut Session, scope: &CallScope) -> SqlResult<QueryOptions> {
+        let reader = match scope.snapshot() {
+            SnapshotChoice::Fresh => None,
+            SnapshotChoice::Statement => self.scope.reader.cloned(),
+            SnapshotChoice::Shared(shared) => {
+                if shared.get().is_none() {
+                    let (reader, _) = self.guard.block_on(session.reader())??;
+                    shared.get_or_init(|| Box::new(reader.within(&session.transaction.fills).as_statement()));
+                }
+                shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
+            }
+        };
+        Ok(QueryOptions { reader, scope: scope.of_statement(), ..QueryOptions::default() })
+    }
+}
+
+impl StatementHost for SessionHost<'_> {
+    fn routine_names(&self, callers: &Names, texts: &[String]) -> pg::Result<Arc<Names>> {
+        names::for_routines(callers, texts, &self.function_catalog()).map_err(outside)
+    }
+
+    fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
+        self.request(|session| {
+            loop {
+                session.open(false)?;
+                let catalog = session.snapshot();
+                if thread::block_on(session.try_enter(&names::table_locks(text, &catalog), &catalog, text))?? {
+                    return Ok(names::needed_by(text, &catalog));
+                }
+            }
+        })
+    }
+
+    fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
+        let query = self.cached_query(statement)?;
+        self.request(|session| session.lock_query(query))
+    }
+
+    fn execute(
+        &self,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+        limit: Option<u64>,
+    ) -> pg::Result<(Rows, u64)> {
+        let (query, mut rows) = (self.cached_query(statement)?, Rows::new());
+        let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
+        let count = self.request(|session| {
+            // A CALL with output arguments runs as a query, whose own host would commit without these checks.
+            if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
+                self.verify_carried_keys()?;
+            }
+            let options =
+                QueryOptions { demand, may_commit: self.scope.may_commit, ..self.nested_options(session, scope)? };
+            let mut running = session.start_query(query, parameters.to_vec(), options)?;
+            running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
+            session.fetch_rows(&mut running, |executor, _| {
+                rows.push(executor.row().cloned().collect());
+                Ok(demand.rows() != Some(rows.len() as u64))
+            })?;
+            let count = session.finish_query(&mut running)?;
+            self.carry_keys(&mut running.executor.state.writes).map(|()| count)
+        })?;
+        Ok((rows, count))
+    }
+
+    fn utility(&self, text: &str) -> pg::Result<u64> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.request(|session| self.guard.block_on(Box::pin(session.run_nested_utility(text)))?)
+    }
+
+    fn begin_subtransaction(&self) -> pg::Result<usize> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.inserts.subtransactions.update(|open| open + 1);
+        self.request(|session| self.guard.block_on(session.begin_subtransaction())?)
+    }
+
+    fn end_subtransaction(&self, mark: usize, keep: bool) -> pg::Result<()> {
+        self.inserts.subtransactions.update(|open| open.saturating_sub(1));
+        self.request(|session| {
+            if !keep {
+                self.guard.block_on(Box::pin(session.undo_subtransaction(mark)))??;
+            }
+            session.forget_savepoint(&block_name(mark))
+        })
+    }
+
+    fn end_transaction(&self, commit: bool, chain: bool) -> pg::Result<()> {
+        if !self.scope.may_commit {
+            return Err(invalid_termination());
+        }
+        self.request(|session| {
+            self.verify_carried_keys()?;
+            thread::block_on(Box::pin(session.end_in_procedure(commit, chain)))??;
+            self.guard.block_on(session.catalog.held())?.map(drop)
+        })
+    }
+
+    fn new_cursor_name(&self) -> String {
+        self.session.borrow_mut().new_cursor_name()
+    }
+
+    fn open_cursor(
+        &self,
+        name: &str,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+        scroll: Option<bool>,
+    ) -> pg::Result<()> {
+        let query = self.cached_query(statement)?;
+        self.request(|session| {
+            let options = self.nested_options(session, scope)?;
+            let running = session.start_query(query, parameters.to_vec(), options)?;
+            session.open_cursor(name.to_owned(), running, scroll)
+        })
+    }
+
+    fn cursor_columns(&self, name: &str) -> pg::Result<Vec<pg::Column>> {
+        self.session.borrow().cursor_query(name).map(|query| query.statement().columns()).map_err(outside)
+    }
+
+    fn fetch_cursor(&self, name: &str, motion: Motion, keep_rows: bool) -> pg::Result<(Rows, u64)> {
+        self.request(|session| session.fetch_cursor(name, motion, keep_rows))
+    }
+
+    fn close_cursor(&self, name: &str) -> pg::Result<()> {
+        self.session.borrow_mut().drop_cursor(name).map_err(outside)
+    }
+
+    fn pin_cursor(&self, name: &str, is_pinned: bool) {
+        self.session.borrow_mut().pin_cursor(name, is_pinned);
+    }
+}
+
+impl Session {
+    /// Sets a savepoint, also in the tables that running statements fill. Returns its position.
+    async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
+        let position = self.open(false)?.savepoints.len();
+        self.place_savepoint(block_name(position)).await?;
+        let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
+        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
+            savepoint.fills = fills;
+        }
+        Ok(position)
+    }
+
+    async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
+        let fills = self.open(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
+        for (txn, place) in fills.unwrap_or_default() {
+            txn.roll_back_to(&place).await?;
+        }
+        self.return_to_savepoint(&block_name(position)).await
+    }
+
+    /// 0A000 for a new index or storage of a table that a running statement fills: it would lack the rows of that statement.
+    async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
+        let before = self.snapshot();
+        let count = self.run_utility(text).await?;
+        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
+            let table = catalog.tables().find(|table| table.storage_id == storage_id);
+            table.map(|table| table.indexes.len() + table.special_indexes.len())
+        };
+        match self
+            .transaction
+            .fills
+            .tables()
+            .iter()
+            .all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id))
+        {
+            true => Ok(count),
+            false => {
+                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
+            }
+        }
+    }
+
+    /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
+    async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        if self.settings.frames() > 0 {
+            return Err(invalid_termination().into());
+        }
+        if !self.open(false)?.savepoints.is_empty() {
+            let message =
+                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
+            return Err(SqlError::new(SqlState("2D000"), message));
+        }
+        self.checked()?;
+        self.hold_cursors().await?;
+        self.transaction.was_ended_by_procedure = true;
+        self.end_transaction(commit, chain).await?;
+        self.open(false).map(drop)
+    }
+}

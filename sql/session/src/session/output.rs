@@ -1,0 +1,86 @@
+//! From the executor's values to the rows that a client gets.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, Format, PgType, values},
+};
+use executor::plan_cache::CachedQuery;
+use pg::{Value, eval::value_bytes};
+
+use super::{RowBatch, RowShape, Session, host::HostScope};
+
+/// Bytes of values in a batch for the client, about. A statement whose result fits into one batch can still be retried.
+const BATCH_BYTES: usize = 512 << 10;
+/// `pg_type.oid` of aclitem and of its array, which have no binary form.
+const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
+
+/// Collects the rows of one batch.
+#[derive(Default)]
+pub(super) struct RowBuffer {
+    /// Row after row.
+    pub values: Vec<Value>,
+    pub count: usize,
+    bytes: usize,
+    discards: bool,
+}
+
+impl RowBuffer {
+    /// One that only counts, for MOVE.
+    pub fn discarding() -> Self {
+        RowBuffer { discards: true, ..RowBuffer::default() }
+    }
+
+    /// Returns whether there is room for another row.
+    pub fn push(&mut self, row: impl Iterator<Item = Value>) -> bool {
+        self.count += 1;
+        if !self.discards {
+            self.values.extend(row.inspect(|value| self.bytes += size_of::<Value>() + value_bytes(value)));
+        }
+        self.bytes + self.count < BATCH_BYTES
+    }
+}
+
+impl Session {
+    /// The rows of a query for a client that wants them in `formats`.
+    ///
+    /// A value that a datum would hold in its binary form is turned into text here, if text is wanted.
+    pub(super) fn client_rows(
+        &mut self,
+        query: &CachedQuery,
+        rows: RowBuffer,
+        shape: &Arc<RowShape>,
+        formats: &[Format],
+    ) -> SqlResult<RowBatch> {
+        let is_plain = |column: &ColumnType| {
+            !column.is_opaque() && !column.pg_type.is_shown() && column.pg_type != PgType::Numeric
+        };
+        let mut datums = Vec::with_capacity(rows.values.len());
+        let cells = rows.values.into_iter().zip(shape.types.iter().enumerate().cycle());
+        if shape.types.iter().all(is_plain) {
+            for (value, (_, column)) in cells {
+                datums.push(values::datum(value, *column)?);
+            }
+            return Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums));
+        }
+        let names = query.statement().names();
+        self.with_runtime(names, HostScope { query: Some(query), ..HostScope::default() }, |_, runtime| {
+            for (value, (at, column)) in cells {
+                let (oid, is_binary) =
+                    (query.column_types[at], formats.get(at).or(formats.first()) == Some(&Format::Binary));
+                datums.push(match value {
+                    Value::Null => Datum::Null,
+                    value if is_plain(column) => values::datum(value, *column)?,
+                    value if !is_binary || ACLITEM_TYPES.contains(&oid) => Datum::text(runtime.output(oid, &value)?),
+                    value if column.pg_type.is_shown() => {
+                        Datum::shown(&names.send(oid, &value)?, &runtime.output(oid, &value)?)
+                    }
+                    value if column.is_opaque() => Datum::Other(names.send(oid, &value)?.into()),
+                    value => values::datum(value, *column)?,
+                });
+            }
+            Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums))
+        })
+    }
+}

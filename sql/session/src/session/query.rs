@@ -1,0 +1,334 @@
+//! One query or write in the executor, for the client or within another statement. All of this runs on the session's thread.
+//!
+//! ```text
+//!   lock_query ─► start_query ─► fetch_rows, fetch_rows, … ─► finish_query
+//! ```
+
+use std::{borrow::Cow, cell::RefCell, sync::Arc};
+
+use catalog::{
+    Entered, Table,
+    error::{SqlError, SqlResult},
+    table_locks::Mode,
+};
+use executor::{
+    Executor,
+    execution::Demand,
+    plan_cache::{CachedPlan, CachedQuery, PlanMaker, PlanSettings},
+};
+use kv::Txn;
+use pg::{CallScope, Runtime, Value};
+use planner::{
+    PlanRequest,
+    plan::{ColumnarMode, Plan},
+};
+use proto::Timestamp;
+use table::reader::{OpenFills, Reader};
+
+use super::{
+    Session,
+    host::{HostScope, SessionHost},
+};
+use crate::thread;
+
+/// How a query runs. The default is that of a statement that takes its own snapshot and is read to its end.
+#[derive(Default)]
+pub(super) struct QueryOptions {
+    /// The view of the calling statement, for a query of a function that is not VOLATILE.
+    pub reader: Option<Reader>,
+    /// The functions and triggers around it.
+    pub scope: CallScope,
+    /// How many rows the caller will ask for.
+    pub demand: Demand,
+    /// The plan for these parameters, if the caller has made it and taken its locks.
+    pub plan: Option<Arc<CachedPlan>>,
+    /// The nodes are measured, for EXPLAIN ANALYZE.
+    pub instruments: bool,
+    /// See [`HostScope::may_commit`].
+    pub may_commit: bool,
+}
+
+/// A query that has started. After an error it must be dropped.
+pub(super) struct RunningQuery {
+    pub query: Arc<CachedQuery>,
+    pub executor: Executor,
+    reader: Reader,
+    /// Holds its writes to tables that only this transaction knows, and commits when the query ends.
+    filling: Option<Txn>,
+    /// The unpublished tables that it and the statements around it write. `None`: it adds none.
+    fills: Option<OpenFills>,
+    scope: CallScope,
+    may_commit: bool,
+    /// The rows that it has given.
+    row_count: u64,
+    is_exhausted: bool,
+}
+
+/// Plans one statement for the plan cache.
+struct SessionPlanMaker<'a> {
+    session: &'a mut Session,
+    query: &'a CachedQuery,
+    settings: PlanSettings,
+    /// Those of the execution that needs a plan.
+    parameters: &'a [Value],
+    /// Indexes that are newer than this snapshot are left out.
+    read_ts: Option<Timestamp>,
+}
+
+impl PlanMaker for SessionPlanMaker<'_> {
+    fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
+        let SessionPlanMaker { query, settings, read_ts, .. } = *self;
+        let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
+        let (gateway, statement) = (Arc::clone(&self.session.gateway), query.statement());
+        gateway.planner().count_run();
+        self.session.with_runtime(
+            statement.names(),
+            HostScope { query: Some(query), ..HostScope::default() },
+            |host, runtime| {
+                let (versions, failure) = (RefCell::new(Vec::<(Table, u64)>::new()), RefCell::new(Ok(())));
+                let statistics = |table: &Table| {
+                    let read = || host.guard.block_on(gateway.statistics().of_table(table))?;
+                    let found = gateway.statistics().cached(table).map_or_else(read, Ok);
+                    let found = found.map_err(|error| *failure.borrow_mut() = Err(error)).ok()?;
+                    versions.borrow_mut().push((Arc::clone(table), found.as_ref().map_or(0, |found| found.version())));
+                    found
+                };
+                let calls = pg::user_function_calls();
+                let plan = planner::plan(PlanRequest {
+                    statement,
+                    catalog: query.catalog(),
+                    runtime,
+                    parameters,
+                    example_parameters,
+                    statistics: &statistics,
+                    columnar: gateway
+                        .config()
+                        .columnar
+                        .as_ref()
+                        .filter(|_| settings.columnar != ColumnarMode::Off)
+                        .map(|engine| (engine, settings.columnar)),
+                    wanted_rows: settings.wanted_rows.map(|rows| rows as f64),
+                    read_ts,
+                })?;
+                failure.into_inner()?;
+                let mut plan = CachedPlan::new(plan, query);
+                plan.scanned.iter().try_for_each(|table| table.check_populated())?;
+                (plan.statistics, plan.is_private) = (versions.into_inner(), pg::user_function_calls() != calls);
+                plan.statistics.sort_by_key(|(table, _)| table.id);
+                plan.statistics.dedup_by_key(|(table, _)| table.id);
+                Ok(plan)
+            },
+        )
+    }
+
+    fn statistics_version(&self, table: &Table) -> u64 {
+        self.session
+            .gateway
+            .statistics()
+            .cached(table)
+            .map_or(u64::MAX, |found| found.map_or(0, |found| found.version()))
+    }
+}
+
+impl Session {
+    /// Locks the tables that a query names, and checks its privileges. `false`: the query has to be analysed again.
+    pub(super) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
+        self.open(false)?;
+        if !self.lock_while_valid(query, &query.locks)? {
+            return Ok(false);
+        }
+        Ok(query.statement().check_privileges().map(|()| true)?)
+    }
+
+    fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
+        loop {
+            let catalog = self.snapshot();
+            if !query.is_valid(&catalog) {
+                return Ok(false);
+            }
+            if self.enter_fence(locks, &catalog, self.is_past())? == Entered::Yes
+                || thread::block_on(self.try_enter(locks, &catalog, query.text()))??
+            {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// The plan that an execution with these parameters would run.
+    pub(super) fn plan_query(&mut self, query: &CachedQuery, parameters: &[Value]) -> SqlResult<Arc<Plan>> {
+        self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
+    }
+
+    /// The cached plan or a new one. Its locks are not taken.
+    pub(super) fn choose_plan(
+        &mut self,
+        query: &CachedQuery,
+        parameters: &[Value],
+        options: &QueryOptions,
+    ) -> SqlResult<Arc<CachedPlan>> {
+        let read_ts = match &options.reader {
+            Some(reader) => reader.main().read_ts_taken(),
+            None => self.transaction.open().and_then(|open| open.fixed_snapshot()),
+        };
+        let typed = self.settings.typed;
+        let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
+        let mut maker = SessionPlanMaker { session: self, query, settings, parameters, read_ts: None };
+        let plan = query.plan(parameters, settings, typed.plan_cache_mode, &mut maker)?;
+        let has_newer_index =
+            |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
+        if read_ts.is_some() && plan.scanned.iter().any(has_newer_index) {
+            return SessionPlanMaker { read_ts, ..maker }.make_plan(Some(parameters)).map(Arc::new);
+        }
+        Ok(plan)
+    }
+
+    /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is planned again.
+    fn plan_and_lock(
+        &mut self,
+        query: &mut Arc<CachedQuery>,
+        parameters: &[Value],
+        options: &QueryOptions,
+    ) -> SqlResult<Arc<CachedPlan>> {
+        loop {
+            let plan = self.choose_plan(query, parameters, options)?;
+            if plan.locks.is_empty() || self.lock_while_valid(query, &plan.locks)? {
+                return Ok(plan);
+            }
+            let catalog = self.snapshot();
+            if plan.scanned.iter().any(|table| catalog.by_id(table.id).is_none_or(|now| now.columns != table.columns)) {
+                return Err(SqlError::serialization("A table was changed while the statement waited for it."));
+            }
+            *query = CachedQuery::new(query.statement().clone(), Arc::clone(query.text()), &catalog)?;
+        }
+    }
+
+    /// Plans a locked query and takes its view of the tables. Reads no row yet. 25006 for a write in a read-only transaction.
+    pub(super) fn start_query(
+        &mut self,
+        query: &Arc<CachedQuery>,
+        parameters: Vec<Value>,
+        mut options: QueryOptions,
+    ) -> SqlResult<RunningQuery> {
+        let mut query = Arc::clone(query);
+        let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
+        self.admit_query(&query)?;
+        query.check_populated()?;
+        let (reader, filling) = self.guard().block_on(async {
+            let (reader, filling) = match options.reader.take() {
+                Some(reader) => (reader, None),
+                None => {
+                    let (reader, filling) = self.reader().await?;
+                    (reader.within(&self.transaction.fills).as_statement(), filling)
+                }
+            };
+            // A snapshot is taken at its first use. That must not come after a function's wait.
+            if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
+                reader.main().read_ts().await?;
+            }
+            self.usable(if query.writes { &query.tables } else { &query.locks }, &reader).await?;
+            self.usable(&plan.locks, &reader).await.map(|()| (reader, filling))
+        })??;
+        let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
+        let spill = self.gateway.config().spill.clone();
+        let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
+        if options.instruments {
+            executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);
+        }
+        let QueryOptions { scope, may_commit, .. } = options;
+        Ok(RunningQuery {
+            query,
+            executor,
+            reader,
+            filling,
+            fills,
+            scope,
+            may_commit,
+            row_count: 0,
+            is_exhausted: false,
+        })
+    }
+
+    /// The open fills, with the unpublished tables that a query writes or that its foreign keys reach.
+    fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
+        let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
+        let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+        for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
+            fills.include(table.storage_id, &newest);
+        }
+        fills
+    }
+
+    /// Calls the executor of a query, which counts as active meanwhile.
+    pub(super) fn with_executor<T>(
+        &mut self,
+        running: &mut RunningQuery,
+        work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let RunningQuery { query, executor, reader, fills, scope, may_commit, .. } = running;
+        let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut self.transaction.fills, fills));
+        self.transaction.active_queries.push(Arc::clone(query));
+        let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
+        let result = self.with_runtime(query.statement().names(), scope, |host, runtime| work(executor, host, runtime));
+        self.transaction.active_queries.pop();
+        if let Some(fills) = outer_fills {
+            self.transaction.fills = fills;
+        }
+        result
+    }
+
+    /// Hands rows to `sink` while it returns `true`. Returns whether the query has no more rows.
+    pub(super) fn fetch_rows(
+        &mut self,
+        running: &mut RunningQuery,
+        mut sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        let mut count = 0;
+        running.is_exhausted = running.is_exhausted
+            || self.with_executor(running, |executor, host, runtime| {
+                while executor.next_row(host, runtime)? {
+                    count += 1;
+                    if !sink(executor, runtime)? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            })?;
+        running.row_count += count;
+        Ok(running.is_exhausted)
+    }
+
+    /// Ends a query. A write runs to its end, with its AFTER triggers. Returns the number of rows that were written or given.
+    pub(super) fn finish_query(&mut self, running: &mut RunningQuery) -> SqlResult<u64> {
+        if running.query.write_kind.is_some() {
+            self.fetch_rows(running, |_, _| Ok(true))?;
+        }
+        if running.query.writes {
+            tracing::trace!(write_path = "executor");
+            self.with_executor(running, |executor, host, runtime| executor.finish(host, runtime))?;
+        }
+        if let Some(filling) = running.filling.take() {
+            thread::block_on(Box::pin(self.commit_filling(Some(filling))))??;
+        }
+        Ok(if running.query.write_kind.is_some() { running.executor.state.writes.row_count } else { running.row_count })
+    }
+
+    /// Starts a locked query, hands its rows to `sink` while that returns `true`, and ends it.
+    pub(super) fn run_query(
+        &mut self,
+        query: &Arc<CachedQuery>,
+        parameters: Vec<Value>,
+        options: QueryOptions,
+        sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
+    ) -> SqlResult<u64> {
+        let mut running = self.start_query(query, parameters, options)?;
+        self.fetch_rows(&mut running, sink)?;
+        self.finish_query(&mut running)
+    }
+}
+
+impl RunningQuery {
+    /// Takes the query's snapshot now, and not at its first read.
+    pub(super) fn fix_snapshot(&self, session: &Session) -> SqlResult<()> {
+        Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
+    }
+}

@@ -1,0 +1,247 @@
+//! The portal of a statement in the executor. All of this runs on the session's thread.
+//!
+//! A query computes its rows as they are fetched. A write, CALL and a statement under rules run to their end first, and their rows
+//! wait in a store that spills, as those of a held cursor do.
+
+use std::sync::Arc;
+
+use catalog::{error::SqlResult, types::Format};
+use executor::{
+    execution::Demand,
+    plan_cache::{CachedPlan, CachedQuery},
+};
+use pg::{Motion, Value, WriteKind};
+
+use super::{
+    RowShape, Session,
+    host::HostScope,
+    output::RowBuffer,
+    portal::{Portal, Running, Source, Tag},
+    query::{QueryOptions, RunningQuery},
+    scroll::{CursorRows, forward_only},
+};
+use crate::plan::QueryStatement;
+
+/// The rows that the planner expects a client to fetch from a cursor before it may lose interest.
+const CURSOR_ROWS: u64 = 1000;
+
+/// The result of a query.
+pub(super) struct QueryRows {
+    pub query: Arc<CachedQuery>,
+    /// `None` once the query has given all its rows.
+    pub running: Option<RunningQuery>,
+    pub rows: CursorRows,
+}
+
+/// What is known of a portal's statement when its tables are locked.
+#[derive(Default)]
+pub(super) struct BoundPlan {
+    parameters: Vec<Value>,
+    /// Of the first query.
+    pub plan: Option<Arc<CachedPlan>>,
+}
+
+impl QueryRows {
+    /// No row is left to fetch.
+    fn is_at_end(&self) -> bool {
+        self.running.is_none() && self.rows.position() >= self.rows.count()
+    }
+}
+
+impl Portal {
+    /// What the planner is told. The row limit of an Execute message is left out, so that it does not displace a shared plan.
+    fn planned_demand(&self) -> Demand {
+        if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
+    }
+}
+
+impl Session {
+    /// Checks the parameters of a portal against their domains, and chooses the plan.
+    pub(super) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
+        let parameters = statement.parameters(&portal.params)?;
+        let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
+        // A function that runs during planning must know the access mode.
+        self.admit_read()?;
+        if statement.has_domain_parameters {
+            let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
+            self.with_runtime(analysed.names(), scope, |_, runtime| {
+                Ok(analysed.check_parameters(&parameters, runtime)?)
+            })?;
+        }
+        let options = QueryOptions { demand: portal.planned_demand(), ..QueryOptions::default() };
+        Ok(BoundPlan { plan: Some(self.choose_plan(query, &parameters, &options)?), parameters })
+    }
+
+    /// Starts a portal's statement. `single`: it is all of its transaction. `again`: it has met a conflict before.
+    pub(super) fn start_portal(
+        &mut self,
+        statement: &QueryStatement,
+        portal: &Portal,
+        bound: BoundPlan,
+        (single, again): (bool, bool),
+    ) -> SqlResult<Running> {
+        let mut result = Running::new(self.shape(&portal.plan), Tag::Select);
+        let mut rows =
+            CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.gateway.config().spill);
+        let BoundPlan { mut parameters, mut plan } = bound;
+        let (mut count, mut streamed) = (0, None);
+        for (at, query) in statement.queries.iter().enumerate() {
+            let parameters =
+                if at + 1 == statement.queries.len() { std::mem::take(&mut parameters) } else { parameters.clone() };
+            let is_paged = portal.is_paged && statement.is_streamed();
+            let demand = if is_paged { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions {
+                plan: plan.take(),
+                demand,
+                may_commit: single && statement.tag.is_some(),
+                ..QueryOptions::default()
+            };
+            let mut running = self.start_query(query, parameters, options)?;
+            if statement.is_streamed() {
+                if is_paged {
+                    running.fix_snapshot(self)?;
+                }
+                streamed = Some(running);
+                break;
+            }
+            running.executor.state.writes.commit_follows = single && !again && statement.queries.len() == 1;
+            let is_main = statement.main == Some(at);
+            let keeps = is_main && portal.plan.fields.is_some();
+            self.fetch_rows(
+                &mut running,
+                |executor, _| if keeps { rows.store(executor.row()).map(|()| true) } else { Ok(true) },
+            )?;
+            let processed = self.finish_query(&mut running)?;
+            count = if is_main { processed } else { count };
+        }
+        let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
+        let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
+        result.tag = tag.map_or(Tag::Select, Tag::Fixed);
+        if let Some(query) = statement.main_query().filter(|_| portal.plan.fields.is_some()) {
+            result.source = Source::Query(Box::new(QueryRows { query: Arc::clone(query), running: streamed, rows }));
+        }
+        if !portal.is_paged {
+            self.fetch_batch(&mut result, None, &portal.formats)?;
+        }
+        Ok(result)
+    }
+
+    /// Adds the next rows of a query, `most` at most, to those that are ready for the client.
+    pub(super) fn fetch_batch(
+        &mut self,
+        running: &mut Running,
+        most: Option<u64>,
+        formats: &[Format],
+    ) -> SqlResult<()> {
+        let Source::Query(source) = &mut running.source else { return Ok(()) };
+        let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
+        self.read_rows(source, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
+        if self.settings.generation != generation {
+            running.shape =
+                Arc::new(RowShape { types: running.shape.types.clone(), settings: self.settings.format.clone() });
+        }
+        running.is_drained = source.is_at_end();
+        if buffer.count > 0 {
+            running.ready.push_back(self.client_rows(&source.query, buffer, &running.shape, formats)?);
+        }
+        Ok(())
+    }
+
+    /// Moves over `left` rows, backward if that is negative, or until `buffer` is full. Sets `left` to the rest, or to 0 at the end.
+    pub(super) fn read_rows(
+        &mut self,
+        source: &mut QueryRows,
+        left: &mut i64,
+        buffer: &mut RowBuffer,
+    ) -> SqlResult<()> {
+        let QueryRows { running, rows, .. } = source;
+        if *left < 0 && !rows.is_scrollable() {
+            return Err(forward_only());
+        }
+        let mut row = Vec::new();
+        while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
+            rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
+            let is_on_row = rows.current(&mut row)?;
+            *left = if is_on_row { *left - left.signum() } else { 0 };
+            if is_on_row && !buffer.push(row.drain(..)) {
+                return Ok(());
+            }
+        }
+        if let Some(query) = running.as_mut().filter(|_| *left > 0) {
+            let is_exhausted = self.fetch_rows(query, |executor, _| {
+                rows.pass(executor.row())?;
+                *left -= 1;
+                Ok(buffer.push(executor.row().cloned()) && *left > 0)
+            })?;
+            self.checked()?;
+            if !is_exhausted {
+                return Ok(());
+            }
+            self.finish_query(query)?;
+            *running = None;
+        }
+        if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
+    }
+
+    /// Moves over rows without giving them. Returns their number.
+    pub(super) fn skip_rows(&mut self, source: &mut QueryRows, mut left: i64) -> SqlResult<u64> {
+        let mut count = 0;
+        while left != 0 {
+            let mut buffer = RowBuffer::discarding();
+            self.guard().check(0)?;
+            self.read_rows(source, &mut left, &mut buffer)?;
+            count += buffer.count as u64;
+        }
+        Ok(count)
+    }
+
+    /// Moves next to the first row that FETCH gives, and returns the signed number of rows to read from there (manual, FETCH).
+    pub(super) fn seek(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<i64> {
+        let position = source.rows.position();
+        let offset = match motion {
+            Motion::By(0) | Motion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => return Ok(0),
+            Motion::By(0) | Motion::ToRelative(0) => return source.rows.move_to(position - 1).map(|()| 1),
+            Motion::By(count) => return Ok(count),
+            Motion::ToRelative(offset) => offset,
+            Motion::To(0) => return source.rows.move_to(0).map(|()| 0),
+            Motion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
+                return source.rows.move_to(row as u64 - 1).map(|()| 1);
+            }
+            Motion::To(row @ 1..) => row - position as i64,
+            Motion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
+        };
+        self.skip_rows(source, offset - offset.signum()).map(|_| offset.signum())
+    }
+
+    /// MOVE. Returns the number of rows that FETCH would have given.
+    pub(super) fn move_over(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<u64> {
+        if matches!(motion, Motion::By(0) | Motion::ToRelative(0)) {
+            return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
+        }
+        let left = self.seek(source, motion)?;
+        self.skip_rows(source, left)
+    }
+
+    /// Runs a query to its end, and stores the rows that were not fetched yet.
+    pub(super) fn materialize(&mut self, source: &mut QueryRows) -> SqlResult<()> {
+        let Some(mut running) = source.running.take() else { return Ok(()) };
+        self.fetch_rows(&mut running, |executor, _| source.rows.store(executor.row()).map(|()| true))?;
+        self.finish_query(&mut running)?;
+        self.return_sequence_values()?;
+        self.checked()
+    }
+
+    /// Returns the values that a statement has drawn ahead from sequences and not used.
+    pub(super) fn return_sequence_values(&self) -> SqlResult<()> {
+        self.guard().block_on(self.backend.sequences.give_back())
+    }
+}
+
+fn write_tag(kind: WriteKind, count: u64) -> String {
+    match kind {
+        WriteKind::Insert => format!("INSERT 0 {count}"),
+        WriteKind::Delete => format!("DELETE {count}"),
+        WriteKind::Merge => format!("MERGE {count}"),
+        WriteKind::Update => format!("UPDATE {count}"),
+    }
+}

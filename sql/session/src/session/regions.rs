@@ -1,0 +1,127 @@
+//! Statements that cut regions. PD does it; nothing of it is transactional.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    Table,
+    access::Securable,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{CreateTable, Ddl};
+use sqlparser::ast::ObjectName;
+
+use super::{Session, command::SchemaStatement, portal::Running, run::guarded};
+use crate::{
+    ddl::{borders, create_table},
+    gateway::split::split_at,
+    scalar::Env,
+    statement::{
+        borders::{SplitStatement, Target},
+        identifier::relation_name,
+    },
+};
+
+impl Session {
+    /// Runs a statement with a SPLIT clause. `single`: outside of a transaction and alone in its message.
+    pub(super) async fn split_regions(&mut self, split: &SplitStatement, single: bool) -> SqlResult<Running> {
+        let (tag, what) = match &split.target {
+            Target::Table { .. } => ("ALTER TABLE", "ALTER TABLE … SPLIT"),
+            Target::Index { .. } => ("ALTER INDEX", "ALTER INDEX … SPLIT"),
+            Target::Create(_) => ("CREATE TABLE", "CREATE TABLE … SPLIT"),
+        };
+        if !single {
+            let message = format!("{what} cannot run inside a transaction block");
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let table = match &split.target {
+            Target::Create(create) => return self.create_split(create, split).await,
+            Target::Table { name, if_exists } => self.split_table(name, *if_exists)?,
+            Target::Index { name, if_exists } => self.table_of_index(name, *if_exists)?,
+        };
+        if let Some(table) = table {
+            self.snapshot().check_owner(&Securable::table(&table))?;
+            let keys = self.borders(&table, split)?;
+            self.cut(keys).await?;
+        }
+        Ok(Running::done(tag))
+    }
+
+    /// The table is there for good when its regions are cut: what goes wrong with them is a warning.
+    async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<Running> {
+        // What is wrong with the clause is said before anything is made.
+        let described = create_table::described(create, &self.snapshot())?;
+        self.env_and(|env| borders::keys(&described, &split.borders, env))?;
+        let is_there = |session: &Session| {
+            let known = session.snapshot().table(&described.schema, &described.name).cloned();
+            known.map(|table: Table| table.id)
+        };
+        let before = is_there(self);
+        let created =
+            self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(create.clone()), "CREATE TABLE"), true).await?;
+        let snapshot = self.snapshot();
+        match snapshot.table(&described.schema, &described.name).cloned() {
+            Some(table) if before.is_none() => {
+                let keys = self.borders(&table, split)?;
+                if let Err(error) = self.cut(keys).await {
+                    let message = format!("the table was created and its regions were not split: {}", error.message);
+                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                }
+            }
+            // IF NOT EXISTS, and a notice has said so.
+            _ => {}
+        }
+        Ok(created)
+    }
+
+    fn split_table(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
+        let name = relation_name(name)?;
+        let snapshot = self.snapshot();
+        match snapshot.resolve(name.schema.as_deref(), &name.name) {
+            Ok(table) => Ok(Some(Arc::clone(table))),
+            Err(_) if if_exists => Ok(self.skipped(&name.name)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Of a primary key; 0A000 for a secondary index.
+    fn table_of_index(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
+        let name = relation_name(name)?;
+        let snapshot = self.snapshot();
+        match snapshot.table_of_index(name.schema.as_deref(), &name.name) {
+            Some(table) if table.primary_key.as_ref() != Some(&name.name) => {
+                Err(SqlError::unsupported("ALTER INDEX … SPLIT of a secondary index"))
+            }
+            Some(table) => Ok(Some(Arc::clone(table))),
+            None if if_exists => Ok(self.skipped(&name.name)),
+            None => {
+                let message = format!("index \"{}\" does not exist", name.name);
+                Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+            }
+        }
+    }
+
+    fn skipped(&mut self, name: &str) -> Option<Table> {
+        let message = format!("relation \"{name}\" does not exist, skipping");
+        self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+        None
+    }
+
+    fn env_and<T>(&self, with: impl FnOnce(&Env<'_>) -> T) -> T {
+        let now_us = self.gateway.config().clock.wall_us() as i64;
+        with(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })
+    }
+
+    fn borders(&mut self, table: &Table, split: &SplitStatement) -> SqlResult<Vec<Bytes>> {
+        let found = self.env_and(|env| borders::keys(table, &split.borders, env))?;
+        if let Some(remark) = found.remark {
+            self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
+        }
+        Ok(found.keys)
+    }
+
+    /// Waits until PD says that all keys are borders.
+    async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
+        guarded(self, split_at(self.gateway.config().clone(), keys)).await
+    }
+}

@@ -1,0 +1,124 @@
+//! Keeps the plans of prepared statements and portals in step with the catalog, the search path and the user.
+//!
+//! A plan is made again after a change of the catalog that may concern it. The statement's meaning changes less often, as in PostgreSQL: while its
+//! [`Analysis`] is valid, names mean the same objects and literals the same values. A portal keeps the search path of its Bind or DECLARE.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    snapshot::Searched,
+};
+
+use super::{
+    Session,
+    portal::{Portal, Prepared, no_statement},
+};
+use crate::{
+    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
+    statement::{Command, parse_one},
+};
+
+/// `catalog` with the search path of the portal's Bind or DECLARE.
+fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
+        Some(own) if !own.has_same_path(catalog.searched()) => {
+            Arc::new(catalog.seen_from(Searched { actor: catalog.searched().actor, ..own.clone() }))
+        }
+        _ => Arc::clone(catalog),
+    }
+}
+
+impl Session {
+    /// The prepared statement of this name, resolved by the session's present search path. 26000 if there is none.
+    pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
+        let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
+        if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
+            return Ok(prepared);
+        }
+        let snapshot = self.snapshot();
+        match &prepared.analysis {
+            Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
+            _ => self.transaction.check().and_then(|()| self.replan(&prepared, snapshot)),
+        }
+    }
+
+    /// DISCARD PLANS: each prepared statement is analysed again at its next use.
+    pub(super) fn discard_plans(&mut self) {
+        self.statements.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
+    }
+
+    /// Makes the portal's plan one for `snapshot` and its user.
+    pub(super) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        if portal.plan.is_valid(snapshot) {
+            return Ok(());
+        }
+        if portal.prepared.unparsed {
+            return self.replan_by_shape(portal, snapshot);
+        }
+        let snapshot = portal_catalog(portal, snapshot);
+        portal.plan = Arc::clone(&self.replan(&portal.prepared, snapshot)?.plan);
+        Ok(())
+    }
+
+    /// Replaces a key plan that reads an index that is newer than the statement's snapshot.
+    pub(super) fn avoid_newer_index(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
+        let Some(index) = plan.index().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let read_ts = self.transaction.open().and_then(|open| open.fixed_snapshot());
+        match catalog.is_index_newer((plan.target().table.id, index.descriptor.id), read_ts) {
+            true => self.replace_key_plan(portal, catalog, None),
+            false => Ok(()),
+        }
+    }
+
+    /// Has the executor run a portal's statement. `refusal` is the key plan's error, if it had one.
+    pub(super) fn replace_key_plan(
+        &mut self,
+        portal: &mut Portal,
+        catalog: &Arc<CatalogSnapshot>,
+        refusal: Option<SqlError>,
+    ) -> SqlResult<()> {
+        let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
+        let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
+        let options = PlanOptions { declared: &prepared.declared, facts: &self.facts_in(Arc::clone(&catalog)) };
+        let plan = self.gateway.planner().analyze(sql, &catalog, options, refusal)?;
+        portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
+        if prepared.unparsed {
+            // The literals stand in the text.
+            portal.params.clear();
+        }
+        Ok(())
+    }
+
+    /// Plans a statement of the simple protocol again that was found in the cache.
+    fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        let (sql, options) = (&portal.prepared.sql, PlanOptions { declared: &[], facts: &self.facts() });
+        portal.plan = Arc::new(self.gateway.planner().plan(sql, &parse_one(sql)?, snapshot, options)?);
+        portal.params.clear();
+        Ok(())
+    }
+
+    /// Plans a statement again, and keeps the result under the statement's name. 0A000 when its columns or parameters have changed.
+    fn replan(&mut self, prepared: &Arc<Prepared>, snapshot: Arc<CatalogSnapshot>) -> SqlResult<Arc<Prepared>> {
+        let (used, now) = (prepared.plan.dependencies(), self.facts_in(Arc::clone(&snapshot)));
+        let valid = prepared.analysis.clone().filter(|analysis| !snapshot.invalidates(&analysis.catalog, &used));
+        let analysis =
+            valid.unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), facts: now.clone() }));
+        let version = snapshot.plan_version();
+        let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
+        let facts = pg::Facts { user: now.user, ..analysis.facts.clone() };
+        let options = PlanOptions { declared: &prepared.declared, facts: &facts };
+        let plan = self.gateway.planner().plan(&prepared.sql, &prepared.command, &catalog, options)?;
+        if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
+        }
+        let plan = Arc::new(StatementPlan { version, ..plan });
+        let replanned = Arc::new(Prepared { plan, analysis: Some(analysis), ..Prepared::clone(prepared) });
+        if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
+            *kept = Arc::clone(&replanned);
+        }
+        Ok(replanned)
+    }
+}

@@ -1,0 +1,665 @@
+//! Running statements that read and write rows: retries, transactions around them, steps to the client.
+
+use std::{
+    collections::VecDeque,
+    future::Future,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use catalog::{
+    CatalogSnapshot, Entered,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    table_locks::Mode,
+    types::Datum,
+};
+use futures::FutureExt;
+use kv::{ScanOptions, Txn};
+use table::{
+    counters::Counter,
+    reader::Reader,
+    write::{Isolation, RowLocking, locking},
+};
+
+use super::{
+    Session, Step,
+    command::SchemaStatement,
+    portal::{Portal, Progress, Running, Source, Tag},
+    query_portal::BoundPlan,
+    step::{RowBatch, RowShape},
+    transaction::State,
+};
+use crate::{
+    cancel::Guard,
+    keyplan::{KeyPlan, run as keyrun},
+    plan::{Linked, PlanKind, StatementPlan},
+    statement_statistics, thread,
+    work::Work,
+};
+
+/// How often a single statement that met a conflict is run again before the client hears of it.
+pub(super) const MAX_RETRIES: u32 = 100;
+/// First pause before a retry; it doubles up to [`MAX_PAUSE`].
+pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
+/// Repetitions of a single schema change of several steps after a conflict.
+const STEP_RETRIES: u32 = 3;
+/// Longest pause before a retry.
+pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
+
+/// Runs `work` until it ends, is cancelled, or the statement's time is up. The future does not hold the session: parts of it
+/// (streams under way) can't be shared between threads.
+pub(super) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+where
+    F: Future<Output = SqlResult<T>>,
+{
+    session.guard().run(work)
+}
+
+/// Whether `txn` sees a row or an index entry under a storage id.
+async fn has_keys(txn: Txn, storage_id: u32) -> SqlResult<bool> {
+    let range = catalog::store::rows_of(storage_id);
+    let mut scan = txn.scan(ScanOptions { range, limit: 1, keys_only: true, ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        if !page.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl Session {
+    /// What ends the statement that runs now.
+    pub(super) fn guard(&self) -> Guard {
+        let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
+        Guard { cancel, clock, deadline: self.deadline }
+    }
+
+    /// How the statement that runs now locks rows.
+    pub(super) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+        let timeout = self.lock_timeout();
+        let isolation = self.open(false)?.isolation;
+        Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
+    }
+
+    /// When the transaction began, or would.
+    pub(super) fn now_us(&self) -> i64 {
+        match &self.transaction.state {
+            State::Open(open) => open.now_us,
+            _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
+        }
+    }
+
+    /// `None`: whoever waits for a lock waits as long as it takes.
+    pub(super) fn lock_timeout(&self) -> Option<Duration> {
+        self.settings.typed.lock_timeout
+    }
+
+    /// A new statement starts: earlier cancels do not concern it, its time runs.
+    pub(super) fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
+        if let Some(clock) = &self.settings.format.clock {
+            clock.start_statement();
+        }
+        self.backend.runs(sql, *self.transaction.message_us.insert(self.gateway.now_us()));
+        self.backend.cancel.reset();
+        self.backend.sequences.forget_ahead();
+        self.transaction.was_ended_by_procedure = false;
+        self.transaction.nextval_calls = 0;
+        self.transaction.cumulative = None;
+        self.deadline =
+            self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
+        self.backend.advisory.check()
+    }
+
+    /// Starts a portal's statement. `last`: outside of a transaction it is one of its own.
+    pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
+        if !portal.plan.ends_transaction() {
+            self.transaction.check()?;
+        }
+        portal.started =
+            statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
+        if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
+            return self.rows(portal, last).await;
+        }
+        let single = last && matches!(self.transaction.state, State::Idle);
+        let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
+            || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
+        let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
+        loop {
+            let started = Box::pin(self.start_command(portal, single)).await;
+            match started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single)) {
+                Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
+                started => return started,
+            }
+        }
+    }
+
+    /// Runs a statement that neither reads nor writes rows by itself.
+    pub(super) async fn start_command(&mut self, portal: &mut Portal, single: bool) -> SqlResult<Running> {
+        if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_)) {
+            thread::enter().await?;
+        }
+        let sql = &portal.prepared.sql;
+        match portal.plan.kind.clone() {
+            PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
+            PlanKind::Utility => match &portal.prepared.utility {
+                Some(statement) => statement.run(self, single).await,
+                None => Err(SqlError::internal("a utility statement without its parse tree")),
+            },
+            PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
+                Box::pin(self.execute_prepared(&statement, (portal.formats.clone(), portal.is_paged), single)).await
+            }
+            PlanKind::Command(statement) => match portal.plan.as_of.clone() {
+                None => Box::pin(self.command(&statement, single)).await,
+                Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
+            },
+            PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
+            PlanKind::CreateAs(create) => {
+                self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
+            }
+
+            PlanKind::Copy(copy) => self.copy(&copy, single).await,
+            PlanKind::Declare(declare) => {
+                let types = portal.plan.param_types.clone();
+                self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+            }
+            PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
+            PlanKind::Prepare(prepare) => {
+                let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
+                Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
+            }
+            PlanKind::Fetch(fetch) => {
+                let started = self.fetch_from(&fetch);
+                self.return_sequence_values().and(started)
+            }
+            PlanKind::Key(_) | PlanKind::Query(_) => {
+                Err(SqlError::internal("a statement about rows among the commands"))
+            }
+        }
+    }
+
+    /// Runs a function's statement that is no query. Returns the number of rows that it has written.
+    pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
+        let prepared =
+            self.prepare_read(text.to_owned(), super::own::read(text, &self.backend.database.name)?, Vec::new())?;
+        if let count @ 1.. = prepared.plan.param_types.len() {
+            return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
+        }
+        if matches!(
+            prepared.plan.kind,
+            PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Explain(_) | PlanKind::Fetch(_)
+        ) {
+            let words: Vec<&str> = text.split_whitespace().take(2).collect();
+            return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
+        }
+        let running = Box::pin(self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false)).await?;
+        Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+    }
+
+    /// Runs a statement on rows; a single one is repeated after a conflict.
+    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
+        let single = last && matches!(self.transaction.state, State::Idle);
+        let (mut retries, mut pause) = (0, FIRST_PAUSE);
+        loop {
+            let error = match self.attempt(portal, single, retries > 0).await {
+                Ok(running) => return Ok(running),
+                Err(error) => self.snapshot().redacted(error),
+            };
+            self.fail(single);
+            let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+            let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RepeatUnknown));
+            if !single || !again || self.transaction.was_ended_by_procedure || retries == MAX_RETRIES {
+                return Err(error);
+            }
+            retries += 1;
+            let clock = Arc::clone(&self.gateway.config().clock);
+            guarded(self, async {
+                clock.sleep(pause).await;
+                Ok(())
+            })
+            .await?;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+
+    /// `again`: it has met a conflict before, and locks what it changes.
+    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<Running> {
+        self.open(false)?;
+        if !self.catalog.holds() {
+            let held = self.catalog.held();
+            guarded(self, held).await?;
+        }
+        let bound = self.come_in(portal, single).await?;
+        let plan = Arc::clone(&portal.plan);
+        if let Some(moment) = &plan.as_of {
+            Box::pin(self.look_back(moment, &plan)).await?;
+        }
+        if self.settings.typed.reads_nearest {
+            Box::pin(self.look_nearby(&plan, single)).await?;
+        }
+        let started = match &plan.kind {
+            PlanKind::Query(statement) => {
+                let started = self.start_portal(statement, portal, bound, (single, again));
+                let returned = self.return_sequence_values();
+                started.and_then(|running| returned.map(|()| running))
+            }
+            _ => self.start_key_plan(&plan, portal, (single, again)).await,
+        };
+        let mut running = match started {
+            Err(error) if plan.may_be_wider(&error) => {
+                thread::enter().await?;
+                self.start_without_key_plan(portal, error, single)?
+            }
+            other => other?,
+        };
+        running.single = single;
+        if single && !running.is_reading() && self.transaction.open().is_some() {
+            self.checked()?;
+            self.commit().await?;
+        }
+        Ok(running)
+    }
+
+    /// Has the executor run a read that a key plan has refused.
+    fn start_without_key_plan(&mut self, portal: &mut Portal, refusal: SqlError, single: bool) -> SqlResult<Running> {
+        self.replace_key_plan(portal, &self.snapshot(), Some(refusal))?;
+        portal.plan.check_privileges()?;
+        let PlanKind::Query(statement) = &portal.plan.kind else {
+            return Err(SqlError::internal("a key plan was kept"));
+        };
+        let bound = self.bind_plan(statement, portal)?;
+        self.start_portal(statement, portal, bound, (single, true))
+    }
+
+    async fn start_key_plan(
+        &mut self,
+        plan: &StatementPlan,
+        portal: &mut Portal,
+        (single, again): (bool, bool),
+    ) -> SqlResult<Running> {
+        self.admit_plan(plan)?;
+        let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
+        if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
+            return Ok(running);
+        }
+        let locking = match &plan.kind {
+            // The row is read under its lock: that costs no more than to read it.
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
+            _ if !single || again || plan.linked == Linked::Keys => Some(self.locking(&portal.prepared.sql)?),
+            _ => None,
+        };
+        let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
+        self.run_plan(plan, &portal.params, single, (locking, links)).boxed().await
+    }
+
+    /// Locks the statement's tables, and waits where another session's lock is in the way. Which partitions it locks depends on its plan.
+    pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+        let (mut early_snapshot, mut bound) = (None, BoundPlan::default());
+        loop {
+            let (catalog, mut entered) = self.enter(portal)?;
+            if entered == Entered::Yes
+                && let PlanKind::Query(statement) = portal.plan.kind.clone()
+            {
+                thread::enter().await?;
+                bound = self.bind_plan(&statement, portal)?;
+                if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
+                    entered = self.enter_fence(&plan.locks, &catalog, portal.plan.as_of.is_some() || self.is_past())?;
+                }
+            }
+            let wanted = match entered {
+                Entered::Yes => {
+                    if self.isolation()?.keeps_snapshot() {
+                        self.transaction.snapshot_catalog.get_or_insert(catalog);
+                    }
+                    break;
+                }
+                Entered::Stale => {
+                    self.rebase();
+                    continue;
+                }
+                Entered::Blocked(table, mode) => (table, mode),
+            };
+            if !single && let Some(ts) = Box::pin(self.snapshot_before_wait()).await? {
+                early_snapshot = Some(ts);
+            }
+            let ask = self.ask(&portal.prepared.sql);
+            Box::pin(self.wait_for_table(wanted, &ask)).await?;
+            if single {
+                // It begins now.
+                self.rollback();
+                self.open(false)?;
+            }
+        }
+        // Nothing was read yet, so a snapshot that cannot read the tables is replaced.
+        if let Some(ts) = early_snapshot {
+            let catalog = self.snapshot();
+            let is_newer = |id: u32| catalog.is_replaced_since(id, ts) || catalog.is_created_since(id, ts);
+            self.open(false)?.unread |= portal.plan.tables.iter().any(|(id, _)| is_newer(*id));
+        }
+        if let Some(named) = &portal.prepared.named {
+            let is_generic = bound.plan.as_ref().is_none_or(|plan| plan.is_generic);
+            named.plan_counts[usize::from(is_generic)].fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(bound)
+    }
+
+    /// In a transaction block, PREPARE takes the transaction's snapshot and locks the tables that its statement names.
+    async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
+        let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
+        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
+        let mut catalog = self.snapshot();
+        if self.snapshot_before_wait().await?.is_some() {
+            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
+        }
+        while !self
+            .try_enter(&tables, &catalog, &prepared.sql)
+            .await
+            .inspect_err(|_| _ = self.statements.remove(name))?
+        {
+            catalog = self.snapshot();
+        }
+        Ok(())
+    }
+
+    /// Makes the portal's statement one for the present catalog, which is returned, and tries to lock the tables that it names.
+    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, Entered)> {
+        let catalog = self.snapshot();
+        self.revalidate(portal, &catalog)?;
+        self.avoid_newer_index(portal, &catalog)?;
+        portal.plan.check_privileges()?;
+        if let PlanKind::Key(plan) = &portal.plan.kind {
+            plan.target().table.check_populated()?;
+        }
+        let past = portal.plan.as_of.is_some() || self.is_past();
+        self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
+    }
+
+    /// Takes weak table locks. `false` after a wait, or when `catalog` is out of date: the caller looks its tables up again.
+    pub(super) async fn try_enter(
+        &mut self,
+        tables: &[(u32, Mode)],
+        catalog: &CatalogSnapshot,
+        sql: &str,
+    ) -> SqlResult<bool> {
+        match self.enter_fence(tables, catalog, self.is_past())? {
+            Entered::Yes => return Ok(true),
+            Entered::Blocked(table, mode) => {
+                let ask = self.ask(sql);
+                Box::pin(self.wait_for_table((table, mode), &ask)).await?;
+            }
+            Entered::Stale => {}
+        }
+        self.rebase();
+        Ok(false)
+    }
+
+    /// Enters the fence of tables as `snapshot` describes them.
+    pub(super) fn enter_fence(
+        &self,
+        tables: &[(u32, Mode)],
+        snapshot: &CatalogSnapshot,
+        past: bool,
+    ) -> SqlResult<Entered> {
+        let planned = match &self.transaction.state {
+            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            _ => snapshot.version,
+        };
+        let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
+        self.transaction.fence.check().map(|()| entered)
+    }
+
+    /// What was read may be shown: no table has changed under it, and the catalog lease still holds.
+    pub(super) fn checked(&self) -> SqlResult<()> {
+        self.transaction.fence.check()?;
+        self.catalog.check()
+    }
+
+    /// A single read of one key needs no snapshot: the newest version it is.
+    async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<Running>> {
+        let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
+        let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
+        if read.lock.is_some() {
+            return Ok(None);
+        }
+        let now_us = self.open(false)?.now_us;
+        let shape = self.shape(plan);
+        let env = crate::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
+        let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
+        let mut rows = keyrun::Rows::default();
+        for key in &keys {
+            let client = self.gateway.client();
+            let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
+            if let Some(value) = value {
+                keyrun::project(read, [(key, &value)], &env, &mut rows)?;
+            }
+        }
+        self.checked()?;
+        self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+        self.end(true);
+        self.transaction.tables.end(None);
+        Ok(Some(few(shape, rows, Tag::Select)))
+    }
+
+    pub(super) fn shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
+        let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
+        Arc::new(RowShape { types, settings: self.settings.format.clone() })
+    }
+
+    pub(super) async fn run_plan(
+        &mut self,
+        statement: &StatementPlan,
+        params: &[Datum],
+        single: bool,
+        (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
+    ) -> SqlResult<Running> {
+        let (reader, filling) = self.reader().await?;
+        self.usable(&statement.tables, &reader).await?;
+        let now_us = self.open(false)?.now_us;
+        let settings = self.settings_at(now_us);
+        let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
+        let work = Work {
+            reader,
+            params,
+            now_us,
+            settings: &settings,
+            eager: !single,
+            locking,
+            links,
+            row_ids: gateway.row_ids(),
+            sequences: &backend.sequences,
+            plant: gateway.plant(),
+        };
+        let shape = self.shape(statement);
+        let running = match &statement.kind {
+            PlanKind::Key(key_plan) if key_plan.writes() => {
+                let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
+                let tag = Tag::Fixed(key_tag(key_plan, rows.count));
+                few(shape, rows, tag)
+            }
+            PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
+                keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
+                keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
+                keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
+            },
+            _ => return Err(SqlError::internal("a command was run as a statement on rows")),
+        };
+        drop(work);
+        self.commit_filling(filling).await?;
+        Ok(running)
+    }
+
+    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot that cannot read a table.
+    ///
+    /// A new storage is filled before its transaction commits. So an older snapshot may read it only if it sees none of those rows.
+    pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &Reader) -> SqlResult<()> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let catalog = self.snapshot();
+        if self.is_past() {
+            return self.unchanged_since(tables, &catalog);
+        }
+        // A snapshot that is still to be taken is later than everything that is known here.
+        let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
+        let isolation = self.open(false)?.isolation;
+        for &(id, _) in tables {
+            let is_replaced = catalog.is_replaced_since(id, read_ts);
+            if (is_replaced || (isolation.keeps_snapshot() && catalog.is_created_since(id, read_ts)))
+                && let Some(table) = catalog.by_id(id)
+                && (catalog.is_rewritten_since(id, read_ts)
+                    || (is_replaced && isolation != Isolation::RepeatableRead)
+                    || Box::pin(has_keys(reader.main().client().begin_at(read_ts), table.storage_id)).await?)
+            {
+                return Err(SqlError::serialization("A table was changed since the transaction began."));
+            }
+        }
+        Ok(())
+    }
+
+    /// The next step of a portal; `None` when it has nothing more in this Execute. `left` is how many rows it may still give.
+    pub(super) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
+        loop {
+            let running = match &mut portal.progress {
+                Progress::Running(running) => running,
+                Progress::Done(tag) => return Ok(Some(Step::Done(tag.clone()))),
+                Progress::New | Progress::Failed => {
+                    return Err(SqlError::internal("a portal was read that does not run"));
+                }
+            };
+            if let Some(mut batch) = running.ready.pop_front() {
+                if batch.is_empty() {
+                    continue;
+                }
+                if *left == Some(0) {
+                    running.ready.push_front(batch);
+                    return Ok(Some(Step::Suspended));
+                }
+                if let Some(left) = left {
+                    let rest = batch.split_off(*left as usize);
+                    *left -= batch.len() as u64;
+                    if !rest.is_empty() {
+                        running.ready.push_front(rest);
+                    }
+                }
+                running.sent += batch.len() as u64;
+                return Ok(Some(Step::Rows(batch)));
+            }
+            if *left == Some(0) {
+                return Ok(Some(Step::Suspended));
+            }
+            let single = running.single;
+            if running.is_drained || matches!(running.source, Source::Nothing) {
+                return self.finish(portal).await.map(Some);
+            }
+            match Box::pin(self.fetch(portal, *left)).await {
+                Ok(Some(step)) => return Ok(Some(step)),
+                Ok(None) => {}
+                Err(error) => {
+                    let error = self.snapshot().redacted(error);
+                    self.fail(single);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Gets more rows of a running portal's source into `ready`. A query computes `most` rows at most.
+    async fn fetch(&mut self, portal: &mut Portal, most: Option<u64>) -> SqlResult<Option<Step>> {
+        let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
+        match &mut running.source {
+            Source::Nothing => {}
+            Source::Query(_) | Source::Cursor { .. } => {
+                thread::enter().await?;
+                let fetched = self
+                    .fetch_batch(running, most, &portal.formats)
+                    .and_then(|()| self.advance_cursor(running, &portal.formats));
+                let pauses = fetched.is_err() || running.is_drained || most.is_some();
+                fetched.and(if pauses { self.return_sequence_values() } else { self.guard().check(0) })?;
+            }
+            Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
+            Source::Range(range) => {
+                let rows = guarded(self, range.next()).await?;
+                self.checked()?;
+                let shape = Arc::clone(&running.shape);
+                running.take(rows.map(|page| match page {
+                    keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
+                    keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
+                }));
+            }
+            Source::Index(index) => {
+                let rows = guarded(self, index.next()).await?;
+                self.checked()?;
+                let shape = Arc::clone(&running.shape);
+                running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
+            }
+            Source::CopyOut(copy) => {
+                let step = self.next_copied(copy).await?;
+                if step.is_none() {
+                    running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
+                    running.source = Source::Nothing;
+                }
+                return Ok(step);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The statement has given everything.
+    async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
+        let Progress::Running(running) = &mut portal.progress else {
+            return Err(SqlError::internal("a portal ended twice"));
+        };
+        let (tag, single) = (running.tag(), running.single);
+        match portal.cursor {
+            // FETCH may take it back.
+            Some(_) => (running.is_drained, running.sent) = (false, 0),
+            None => portal.progress = Progress::Done(tag.clone().unwrap_or_default()),
+        }
+        // A read that was streamed; writes were committed before their rows were shown.
+        if single && matches!(self.transaction.state, State::Open(_)) {
+            self.commit().await?;
+        }
+        if let (Some(started), Some(tag)) = (portal.started, &tag) {
+            self.count_statement(&portal.prepared.sql, tag, started);
+        }
+        Ok(tag.map_or(Step::Empty, Step::Done))
+    }
+}
+
+impl Running {
+    /// More rows of the source, or the end of them.
+    fn take(&mut self, rows: Option<RowBatch>) {
+        match rows {
+            None => self.source = Source::Nothing,
+            Some(rows) => self.ready.push_back(rows),
+        }
+    }
+}
+
+pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
+    let mut running = Running::new(Arc::clone(&shape), tag);
+    let count = match (shape.types.len(), &running.tag) {
+        // Rows without columns are rows.
+        (0, Tag::Select) => rows.count,
+        (0, _) => 0,
+        (width, _) => rows.datums.len() / width,
+    };
+    if count > 0 {
+        running.ready = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
+    }
+    running
+}
+
+fn stream(shape: Arc<RowShape>, source: Source) -> Running {
+    Running { source, ..Running::new(shape, Tag::Select) }
+}
+
+fn key_tag(plan: &KeyPlan, count: usize) -> String {
+    match plan {
+        KeyPlan::Read(_) => format!("SELECT {count}"),
+        KeyPlan::Insert(_) => format!("INSERT 0 {count}"),
+        KeyPlan::Modify(plan) if plan.assignments.is_some() => format!("UPDATE {count}"),
+        KeyPlan::Modify(_) => format!("DELETE {count}"),
+    }
+}

@@ -1,0 +1,138 @@
+//! The rows that a portal has read from its query, and its position among them.
+//!
+//! ```text
+//!   rows of the query   1 … forgotten │ older │ newer │ to come
+//!   position: on a row, from 1; 0 before the first row, and one more than there are rows behind the last
+//! ```
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{Value, eval::value_bytes};
+use table::spill::{RowStore, SpillSpace};
+
+/// A cursor with neither SCROLL nor NO SCROLL can go back over at least so many bytes of rows. It keeps twice as many at most, so
+/// that an export through a cursor does not copy its table to the disk.
+const BACKWARD_BYTES: usize = 16 << 20;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct CursorRows {
+    /// SCROLL or NO SCROLL.
+    scroll: Option<bool>,
+    forgotten: u64,
+    older: RowStore,
+    newer: RowStore,
+    newer_bytes: usize,
+    position: u64,
+}
+
+/// 55000.
+pub(super) fn forward_only() -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+        .with_hint("Declare it with SCROLL option to enable backward scan.")
+}
+
+impl CursorRows {
+    pub fn new(scroll: Option<bool>, space: &SpillSpace) -> Self {
+        CursorRows {
+            scroll,
+            forgotten: 0,
+            older: RowStore::new(space),
+            newer: RowStore::new(space),
+            newer_bytes: 0,
+            position: 0,
+        }
+    }
+
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// How many rows the query has given.
+    pub fn count(&self) -> u64 {
+        self.forgotten + (self.older.len() + self.newer.len()) as u64
+    }
+
+    pub fn is_scrollable(&self) -> bool {
+        self.scroll != Some(false)
+    }
+
+    /// Stores the query's next row for later.
+    pub fn store<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
+        self.newer.push(row.inspect(|value| self.newer_bytes += size_of::<Value>() + value_bytes(value)))
+    }
+
+    /// Moves onto the query's next row, which the caller takes straight from the query.
+    pub fn pass<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
+        self.position += 1;
+        if !self.is_scrollable() {
+            self.forgotten += 1;
+            return Ok(());
+        }
+        if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
+            (self.forgotten, self.newer_bytes) = (self.forgotten + self.older.len() as u64, 0);
+            self.older.clear();
+            std::mem::swap(&mut self.older, &mut self.newer);
+        }
+        self.store(row)
+    }
+
+    /// 55000 for a position from which the cursor lacks rows.
+    pub fn move_to(&mut self, position: u64) -> SqlResult<()> {
+        if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
+            return Err(forward_only());
+        }
+        self.position = position;
+        Ok(())
+    }
+
+    /// Replaces `row` by the stored row at the position. `false` before the first row and behind the last.
+    pub fn current(&mut self, row: &mut Vec<Value>) -> SqlResult<bool> {
+        let Some(index) = self.position.checked_sub(self.forgotten + 1) else { return Ok(false) };
+        match (index as usize).checked_sub(self.older.len()) {
+            Some(index) => self.newer.get(index, row),
+            None => self.older.get(index as usize, row),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A cursor on the last of 40 rows of a mebibyte each.
+    fn cursor(scroll: Option<bool>) -> CursorRows {
+        let mut rows = CursorRows::new(scroll, &SpillSpace::in_memory(1 << 20));
+        (1..=40).for_each(|number| rows.pass([Value::Int4(number), Value::Text("x".repeat(1 << 20))].iter()).unwrap());
+        rows
+    }
+
+    fn number_at(rows: &mut CursorRows, position: u64) -> SqlResult<Option<i64>> {
+        let mut row = Vec::new();
+        rows.move_to(position)?;
+        Ok(rows.current(&mut row)?.then(|| row[0].as_i64()).flatten())
+    }
+
+    #[test]
+    fn a_scroll_cursor_keeps_all_rows() {
+        let mut rows = cursor(Some(true));
+        assert_eq!(
+            [41, 40, 0, 1, 17].map(|at| number_at(&mut rows, at).unwrap()),
+            [None, Some(40), None, Some(1), Some(17)]
+        );
+    }
+
+    #[test]
+    fn a_plain_cursor_keeps_its_last_rows() {
+        let mut rows = cursor(None);
+        assert_eq!([39, 24].map(|at| number_at(&mut rows, at).unwrap()), [Some(39), Some(24)]);
+        assert_eq!(number_at(&mut rows, 1).unwrap_err().sqlstate, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    }
+
+    #[test]
+    fn a_forward_cursor_keeps_only_what_it_has_not_passed() {
+        let mut rows = cursor(Some(false));
+        rows.store([Value::Int4(41)].iter()).unwrap();
+        assert_eq!((rows.newer.len(), number_at(&mut rows, 41).unwrap()), (1, Some(41)));
+        assert_eq!(number_at(&mut rows, 40).unwrap_err().sqlstate, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    }
+}

@@ -1,0 +1,122 @@
+//! The catalog as a session sees it: with its user, its search path and its temporary tables.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, acl,
+    descriptor::TEMPORARY,
+    snapshot::{Actor, Searched},
+    system::PG_CATALOG,
+    types::{FormatSettings, values},
+};
+use parking_lot::Mutex;
+
+use super::Session;
+
+/// Combinations of user and search path that a session keeps. SET ROLE, SECURITY DEFINER and SET clauses alternate between a few.
+const MAX_SEEN: usize = 4;
+
+/// The present catalog as the session has seen it lately, the last view first.
+#[derive(Default)]
+pub(super) struct View(Mutex<Vec<Seen>>);
+
+struct Seen {
+    catalog: Arc<CatalogSnapshot>,
+    path: Arc<[String]>,
+    session: (Actor, bool, Option<u64>),
+    seen: Arc<CatalogSnapshot>,
+    /// The schemas of `path` that exist and that the user may use.
+    schemas: Arc<[String]>,
+    /// The facts with this catalog, and the generation of the settings that they were made of.
+    facts: Option<(u64, Arc<pg::Facts>)>,
+}
+
+impl Session {
+    /// The schema of the session's temporary tables.
+    pub(super) fn temporary_schema(&self) -> String {
+        format!("{TEMPORARY}{}_{}", self.gateway.id(), self.backend.pid)
+    }
+
+    /// Where names without a schema are looked for. `creating`: what is made may be temporary.
+    pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> Searched {
+        let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
+        let actor = self.settings.actor();
+        let user = catalog.roles().name_of(actor.user);
+        let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
+        for name in self.settings.path().iter().map(|name| if name == "$user" { &user } else { name }) {
+            let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
+            if name == "pg_temp" {
+                temporary_at = path.len();
+            } else if name == PG_CATALOG {
+                builtins_at.get_or_insert(path.len());
+            } else if catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable) {
+                path.push(name.clone());
+            }
+        }
+        let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
+        let snapshot_partitions = self.older_catalog(catalog).map_or_else(Vec::new, |older| {
+            let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
+            pending.filter(|id| !older.is_detach_pending(*id)).collect()
+        });
+        Searched { database, path: path.into(), temporary, temporary_at, builtins_at, actor, snapshot_partitions }
+    }
+
+    /// The catalog at the transaction's snapshot, if that is older than `catalog`.
+    fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
+        self.transaction.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
+    }
+
+    /// The session's settings with its search path, for a transaction that began at `now_us`.
+    pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
+        // The snapshot brings the view up to date.
+        self.snapshot();
+        let search_path = self.view.0.lock().first().map(|known| Arc::clone(&known.schemas));
+        FormatSettings { now_us, search_path, ..self.settings.format.clone() }
+    }
+
+    /// What `pg` may know of the session.
+    pub(super) fn facts(&self) -> pg::Facts {
+        self.facts_in(self.snapshot())
+    }
+
+    /// [`Self::facts`] with the search path and the user of `catalog`.
+    pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::Facts {
+        let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
+        let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
+        pg::Facts { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
+    }
+
+    /// [`Self::facts`], made again only after a change of the catalog or of a setting.
+    pub(super) fn shared_facts(&self) -> Arc<pg::Facts> {
+        let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
+        let mut view = self.view.0.lock();
+        let Some(Seen { facts, .. }) = view.first_mut() else { return Arc::new(self.facts_in(catalog)) };
+        facts.take_if(|(known, _)| *known != generation);
+        let (_, facts) = facts.get_or_insert_with(|| (generation, Arc::new(self.facts_in(catalog))));
+        if facts.transaction_start != start {
+            Arc::make_mut(facts).transaction_start = start;
+        }
+        Arc::clone(facts)
+    }
+
+    pub(super) fn seen(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        let older = self.older_catalog(&catalog).map(|older| older.version);
+        let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
+        let mut view = self.view.0.lock();
+        view.retain(|known| Arc::ptr_eq(&known.catalog, &catalog));
+        let is_same =
+            |known: &Seen| known.session == session && (Arc::ptr_eq(&known.path, path) || known.path == *path);
+        if let Some(at) = view.iter().position(is_same) {
+            view[..=at].rotate_right(1);
+            return Arc::clone(&view[0].seen);
+        }
+        view.truncate(MAX_SEEN - 1);
+        let seen = self.gateway.seen_catalogs().of(&catalog, self.searched(&catalog, false));
+        let schemas = pg::authority::Authority::schemas(&*seen).into();
+        view.insert(
+            0,
+            Seen { facts: None, schemas, catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) },
+        );
+        seen
+    }
+}

@@ -1,0 +1,806 @@
+//! The settings of a session: SET, SHOW, RESET, and what ParameterStatus reports. PURE.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use catalog::{
+    Roles,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    role::POSTGRES_OID,
+    snapshot::Actor,
+    system::oids,
+    types::FormatSettings,
+};
+use executor::plan_cache::PlanCacheMode;
+use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
+use planner::plan::ColumnarMode;
+use table::write::Isolation;
+
+use super::{
+    idle_settings::{self, Idle},
+    zone,
+};
+use crate::statement::encoding::encoding;
+
+pub use pg::facts::SERVER_VERSION;
+/// Settings of a client's own that a session keeps at most: each is a few words.
+const MAX_OWN: usize = 1000;
+
+/// What may be done with a setting.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Fixed: SHOW only.
+    Fixed,
+    /// Any text; kept and shown, without effect where PostgreSQL's effect does not exist here.
+    Free,
+    /// One of these, in lower case.
+    OneOf(&'static [&'static str]),
+    /// Only the default is implemented. Another value is 0A000.
+    DefaultOnly,
+    /// An integer within these bounds.
+    Integer(i32, i32),
+    /// Milliseconds, with an optional unit.
+    Duration,
+    /// A time zone.
+    TimeZone,
+    /// How dates are written, and the order of day, month and year.
+    DateStyle,
+    /// What clients send and are sent text in: UTF-8, under any of its names.
+    Encoding,
+    /// Names of schemas.
+    SearchPath,
+    /// A text search configuration.
+    TextSearch,
+}
+
+struct Row {
+    name: &'static str,
+    default: &'static str,
+    kind: Kind,
+    reported: bool,
+}
+
+/// `replica` turns rules, foreign keys and ordinary triggers off.
+pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
+
+const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
+
+const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> Row {
+    Row { name, default, kind, reported }
+}
+
+/// All settings, with the names people know.
+const ROWS: &[Row] = &[
+    row("application_name", "", Kind::Free, true),
+    row("client_encoding", "UTF8", Kind::Encoding, true),
+    row("DateStyle", "ISO, MDY", Kind::DateStyle, true),
+    row("default_transaction_read_only", "off", BOOL, true),
+    row("in_hot_standby", "off", Kind::Fixed, true),
+    row("integer_datetimes", "on", Kind::Fixed, true),
+    row("IntervalStyle", "postgres", Kind::OneOf(INTERVAL_STYLES), true),
+    row(IS_SUPERUSER, "on", Kind::Fixed, true),
+    row("server_encoding", "UTF8", Kind::Fixed, true),
+    row("server_version", SERVER_VERSION, Kind::Fixed, true),
+    row("server_version_num", pg::facts::SERVER_VERSION_NUM, Kind::Fixed, false),
+    row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
+    row(ROLE, "none", Kind::Fixed, false),
+    row("standard_conforming_strings", "on", Kind::OneOf(&["on"]), true),
+    row("TimeZone", "UTC", Kind::TimeZone, true),
+    row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
+    row("extra_float_digits", "1", Kind::Integer(-15, 3), false),
+    row(SEARCH_PATH, "\"$user\", public", Kind::SearchPath, false),
+    row(TEXT_SEARCH, pg::languages::DEFAULT, Kind::TextSearch, false),
+    row("statement_timeout", "0", Kind::Duration, false),
+    row("lock_timeout", "0", Kind::Duration, false),
+    row("idle_in_transaction_session_timeout", "0", Kind::Duration, false),
+    row("idle_session_timeout", "0", Kind::Duration, false),
+    row("client_min_messages", "notice", Kind::OneOf(MESSAGES), false),
+    row("default_transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
+    row("transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
+    row("transaction_read_only", "off", BOOL, false),
+    row("transaction_deferrable", "off", BOOL, false),
+    row("default_transaction_deferrable", "off", BOOL, false),
+    row("synchronous_commit", "on", Kind::OneOf(&["on", "remote_apply", "remote_write"]), false),
+    row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
+    row("row_security", "on", BOOL, false),
+    row("check_function_bodies", "on", BOOL, false),
+    row("default_table_access_method", "heap", Kind::Free, false),
+    row("default_tablespace", "", Kind::Free, false),
+    row("escape_string_warning", "on", BOOL, false),
+    row("jit", "off", BOOL, false),
+    row("max_identifier_length", "63", Kind::Fixed, false),
+    row("max_index_keys", "32", Kind::Fixed, false),
+    row("geqo", "on", BOOL, false),
+    row("work_mem", "4MB", Kind::Free, false),
+    row("xmloption", "content", Kind::DefaultOnly, false),
+    row("lc_collate", "C", Kind::Fixed, false),
+    row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
+    row("lc_messages", "C", Kind::Free, false),
+    row("max_connections", "100", Kind::Fixed, false),
+    row("max_prepared_transactions", "0", Kind::Fixed, false),
+    row("block_size", "8192", Kind::Fixed, false),
+    row("synchronize_seqscans", "on", BOOL, false),
+    row("tcp_keepalives_idle", "0", Kind::Free, false),
+    row("tcp_keepalives_interval", "0", Kind::Free, false),
+    row("tcp_keepalives_count", "0", Kind::Free, false),
+    row("tcp_user_timeout", "0", Kind::Free, false),
+    row("default_with_oids", "off", Kind::DefaultOnly, false),
+    row("array_nulls", "on", Kind::DefaultOnly, false),
+    row("transform_null_equals", "off", Kind::DefaultOnly, false),
+    row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
+    row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
+    row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
+    row("xmlbinary", "base64", Kind::DefaultOnly, false),
+    row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
+    row("lc_monetary", "C", Kind::DefaultOnly, false),
+    row("lc_numeric", "C", Kind::DefaultOnly, false),
+    row("lc_time", "C", Kind::DefaultOnly, false),
+    row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
+    row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
+    row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
+];
+
+/// The settings that show an [`Identity`]. Only [`Settings::assume`] changes them.
+pub(super) const ROLE: &str = "role";
+pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
+const IS_SUPERUSER: &str = "is_superuser";
+/// Where names without a schema are looked for.
+pub(super) const SEARCH_PATH: &str = "search_path";
+/// What texts are split into words by where no configuration is named.
+const TEXT_SEARCH: &str = "default_text_search_config";
+/// Where queries read that may be somewhat behind.
+const READ_FROM: &str = "flaredb.read_from";
+/// Which query blocks the columnar engine runs.
+const COLUMNAR: &str = "flaredb.columnar";
+/// The settings that analysis and constant folding read, beside the search path and the user.
+const ANALYSIS_SETTINGS: [&str; 6] =
+    ["TimeZone", "DateStyle", "IntervalStyle", TEXT_SEARCH, "bytea_output", "extra_float_digits"];
+
+const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
+/// Severities, least first.
+const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
+
+/// A session's settings.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    values: Arc<Held>,
+    start: Arc<Held>,
+    /// What values look like.
+    pub format: FormatSettings,
+    /// The names of the search path.
+    path: Arc<[String]>,
+    /// What every statement asks for.
+    pub(super) typed: Typed,
+    /// The functions that run with settings or a user of their own, the innermost last.
+    frames: Vec<Frame>,
+    /// Equal for sessions that may share analysed statements.
+    pub(super) analysis_key: Arc<str>,
+    /// Grows with each change of `format`, but for its time.
+    pub(super) generation: u64,
+}
+
+/// Settings that are parsed when they change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Typed {
+    pub statement_timeout: Option<Duration>,
+    pub lock_timeout: Option<Duration>,
+    pub idle_in_transaction_timeout: Option<Duration>,
+    pub idle_session_timeout: Option<Duration>,
+    pub default_isolation: Isolation,
+    pub default_read_only: bool,
+    /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
+    pub reads_nearest: bool,
+    pub columnar: ColumnarMode,
+    pub plan_cache_mode: PlanCacheMode,
+    row_security: bool,
+    replica: bool,
+}
+
+/// The oids behind SET SESSION AUTHORIZATION and SET ROLE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub session_user: u32,
+    pub role: Option<u32>,
+}
+
+#[derive(Clone, Debug)]
+struct Frame {
+    /// Oid and name of the current user inside.
+    user: Option<(u32, String)>,
+    /// Names of the frame's settings, and their values outside.
+    outer: Vec<(String, String)>,
+}
+
+/// Values, by their place in [`ROWS`], and those of settings that only the client knows: `app.user`.
+#[derive(Clone, Debug)]
+struct Held {
+    rows: Vec<String>,
+    own: BTreeMap<String, String>,
+    identity: Identity,
+}
+
+impl Held {
+    fn analysis_key(&self) -> Arc<str> {
+        ANALYSIS_SETTINGS.map(|name| &*self.rows[PLACES[name]]).join("\0").into()
+    }
+}
+
+/// The values of all settings at one time.
+#[derive(Clone, Debug)]
+pub struct Values(Arc<Held>);
+
+impl Values {
+    /// RESET ALL: the values with which the session of `settings` began. The user and the role stay.
+    pub fn reset_all(&mut self, settings: &Settings) {
+        let old = std::mem::replace(&mut self.0, Arc::clone(&settings.start));
+        let new = Arc::make_mut(&mut self.0);
+        new.identity = old.identity;
+        for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
+            if let Ok(Place::Row(at)) = place(name) {
+                new.rows[at].clone_from(&old.rows[at]);
+            }
+        }
+    }
+
+    /// Takes one value over from `settings`.
+    pub fn take_over(&mut self, name: &str, settings: &Settings) {
+        if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
+            Arc::make_mut(&mut self.0).identity = settings.identity();
+            self.take_over(ROLE, settings);
+        } else if name.eq_ignore_ascii_case(ROLE) {
+            Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
+            self.take_over(IS_SUPERUSER, settings);
+        }
+        let held = Arc::make_mut(&mut self.0);
+        match place(name) {
+            Ok(Place::Row(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
+            Ok(Place::Own(name)) => {
+                let value = settings.values.own.get(&name).cloned().unwrap_or_default();
+                held.own.insert(name, value);
+            }
+            Ok(Place::Idle(idle)) => {
+                let value = settings.values.own.get(idle.name).map_or(idle.default, String::as_str);
+                held.own.insert(idle.name.to_owned(), value.to_owned());
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Where a setting's value is.
+enum Place {
+    /// In [`ROWS`].
+    Row(usize),
+    /// With the client's own, whose names have a point; in lower case.
+    Own(String),
+    /// The same; it has no effect.
+    Idle(&'static Idle),
+}
+
+static PLACES: LazyLock<HashMap<&'static str, usize>> =
+    LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
+
+/// A setting's name as SHOW heads its column: `datestyle` is `DateStyle`.
+pub(super) fn written(name: &str) -> &str {
+    match place(name) {
+        Ok(Place::Row(at)) => ROWS[at].name,
+        Ok(Place::Idle(idle)) => idle.name,
+        _ => name,
+    }
+}
+
+fn place(name: &str) -> SqlResult<Place> {
+    // SET TIME ZONE and old clients' spelling.
+    let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
+    // Every statement asks for some of them, by their own names.
+    let at = PLACES.get(name).copied();
+    if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
+        return Ok(Place::Row(at));
+    }
+    if let Some(idle) = idle_settings::find(name) {
+        return Ok(Place::Idle(idle));
+    }
+    let is_word = |part: &str| {
+        part.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && part.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '$')
+    };
+    let lower = name.to_lowercase();
+    if lower.contains('.') && !lower.starts_with("flaredb.") && lower.split('.').all(is_word) {
+        return Ok(Place::Own(lower));
+    }
+    Err(unrecognized(name))
+}
+
+fn unrecognized(name: &str) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let rows = ROWS.iter().map(|row| row.default.to_owned()).collect();
+        let values = Arc::new(Held {
+            rows,
+            own: BTreeMap::new(),
+            identity: Identity { session_user: POSTGRES_OID, role: None },
+        });
+        let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
+        let (start, format) = (Arc::clone(&values), FormatSettings::default());
+        let typed = Typed {
+            statement_timeout: None,
+            lock_timeout: None,
+            idle_in_transaction_timeout: None,
+            idle_session_timeout: None,
+            default_isolation: Isolation::ReadCommitted,
+            default_read_only: false,
+            reads_nearest: false,
+            columnar: ColumnarMode::Auto,
+            plan_cache_mode: PlanCacheMode::Auto,
+            row_security: true,
+            replica: false,
+        };
+        Settings {
+            analysis_key: values.analysis_key(),
+            values,
+            start,
+            format,
+            path,
+            typed,
+            frames: Vec::new(),
+            generation: 0,
+        }
+    }
+}
+
+impl Settings {
+    /// The present values are the session's first values, which RESET returns to.
+    pub(super) fn begin(&mut self) {
+        self.start = Arc::clone(&self.values);
+    }
+    pub(super) fn identity(&self) -> Identity {
+        self.values.identity
+    }
+    pub(super) fn first_identity(&self) -> Identity {
+        self.start.identity
+    }
+    /// Oid and name of the owner of the innermost SECURITY DEFINER function that runs.
+    pub(super) fn definer(&self) -> Option<&(u32, String)> {
+        self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
+    }
+    pub(super) fn actor(&self) -> Actor {
+        let Identity { session_user, role } = self.identity();
+        let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        Actor { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
+    }
+    /// Takes an identity that the caller has checked; the changes to report.
+    pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).identity = identity;
+        let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
+        let shown = [
+            (SESSION_AUTHORIZATION, roles.name_of(identity.session_user)),
+            (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
+            (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
+        ];
+        shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
+    }
+    /// How many frames there are.
+    pub(super) fn frames(&self) -> usize {
+        self.frames.len()
+    }
+    /// Begins a frame. After an error the frame is there too, and has to be left.
+    pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
+        let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
+        let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
+        self.frames.push(Frame { user, outer: outer.collect() });
+        self.name_users();
+        settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
+    }
+    /// Ends all frames but the first `depth`.
+    pub(super) fn leave_frames(&mut self, depth: usize) {
+        while self.frames.len() > depth
+            && let Some(frame) = self.frames.pop()
+        {
+            // Only a setting that the frame could not change either is refused here.
+            frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
+            self.name_users();
+        }
+    }
+    fn name_users(&mut self) {
+        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
+        let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
+    }
+    /// All that ParameterStatus reports.
+    pub fn reported(&self) -> Vec<(String, String)> {
+        let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
+        reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
+    }
+    /// SHOW: the setting's value. 42704 for an unknown one.
+    pub fn show(&self, name: &str) -> SqlResult<&str> {
+        match place(name)? {
+            Place::Row(at) => Ok(&self.values.rows[at]),
+            Place::Own(own) => {
+                let said = self.values.own.get(&own).map(String::as_str);
+                said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
+            }
+            Place::Idle(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
+        }
+    }
+    /// SHOW ALL: without the client's own, as in PostgreSQL.
+    pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
+        let idle =
+            |idle: &'static Idle| (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str));
+        let mut all: Vec<_> = rows.chain(idle_settings::all().iter().map(idle)).collect();
+        // PostgreSQL takes this setting from old dumps, and does not list it.
+        all.retain(|(name, _)| *name != "default_with_oids");
+        all.sort_by_key(|(name, _)| name.to_lowercase());
+        all.into_iter()
+    }
+    /// SET; the change to report, if clients are told of it. 42704, 22023, 55P02.
+    pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
+        match place(name)? {
+            Place::Row(at) => {
+                let value = self.checked(&ROWS[at], value)?;
+                Ok(self.store(at, value))
+            }
+            Place::Own(name) => {
+                if self.values.own.len() >= MAX_OWN && !self.values.own.contains_key(&name) {
+                    let message = format!("a session has at most {MAX_OWN} settings of its own");
+                    return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+                }
+                if name == "plpgsql.variable_conflict" && !value.is_empty() && !value.eq_ignore_ascii_case("error") {
+                    return Err(SqlError::unsupported(format!("{name} = {value}")));
+                }
+                if pg::extensions::default_setting(&name).is_some() {
+                    check_threshold(&name, value)?;
+                }
+                Arc::make_mut(&mut self.values).own.insert(name, value.to_owned());
+                self.tell_extensions();
+                Ok(None)
+            }
+            Place::Idle(idle) => {
+                let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
+                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                Ok(None)
+            }
+        }
+    }
+    /// Sets what is no setting of the session for those who read a copy: [`super::called`].
+    pub(super) fn put(&mut self, name: &str, value: String) {
+        if let Ok(Place::Row(at)) = place(name) {
+            Arc::make_mut(&mut self.values).rows[at] = value;
+        }
+    }
+    /// The isolation level of this name; 22023 when there is none, 0A000 when it has to wait.
+    pub fn checked_level(&self, value: &str) -> SqlResult<String> {
+        match place("transaction_isolation")? {
+            Place::Row(at) => self.checked(&ROWS[at], value),
+            Place::Own(_) | Place::Idle(_) => Err(SqlError::internal("isolation levels are no setting")),
+        }
+    }
+    /// RESET; to what the session began with.
+    pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
+        match place(name)? {
+            Place::Row(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
+            Place::Row(at) => {
+                let value = self.start.rows[at].clone();
+                Ok(self.store(at, value))
+            }
+            Place::Own(name) => {
+                let value = self.start.own.get(&name).cloned();
+                let value = value.or_else(|| pg::extensions::default_setting(&name).map(str::to_owned));
+                Arc::make_mut(&mut self.values).own.insert(name, value.unwrap_or_default());
+                self.tell_extensions();
+                Ok(None)
+            }
+            Place::Idle(idle) => {
+                let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
+                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                Ok(None)
+            }
+        }
+    }
+    /// RESET ALL, which keeps the identity: the changes to report.
+    pub fn reset_all(&mut self) -> Vec<(String, String)> {
+        let mut start = Values(Arc::clone(&self.start));
+        start.take_over(SESSION_AUTHORIZATION, self);
+        self.restore(&start)
+    }
+    /// All values, to come back to with [`Settings::restore`].
+    pub fn values(&self) -> Values {
+        Values(Arc::clone(&self.values))
+    }
+    /// The values of an earlier time: the changes to report. The client's own that were not there then are empty, as in PostgreSQL.
+    pub fn restore(&mut self, values: &Values) -> Vec<(String, String)> {
+        if Arc::ptr_eq(&values.0, &self.values) {
+            return Vec::new();
+        }
+        let held = Arc::make_mut(&mut self.values);
+        held.identity = values.0.identity;
+        for (name, value) in &mut held.own {
+            let default = idle_settings::find(name).map(|idle| idle.default);
+            let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
+            *value = values.0.own.get(name).map_or(default, String::as_str).to_owned();
+        }
+        self.tell_extensions();
+        let changed = Vec::from_iter((0..ROWS.len()).filter(|at| self.values.rows[*at] != values.0.rows[*at]));
+        changed.into_iter().filter_map(|at| self.store(at, values.0.rows[at].clone())).collect()
+    }
+    /// The search path's names, whether or not there are such schemas.
+    pub(super) fn path(&self) -> &Arc<[String]> {
+        &self.path
+    }
+    /// A setting that is on or off.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.show(name).is_ok_and(|value| matches!(value, "on" | "true" | "yes" | "1"))
+    }
+
+    /// `client_min_messages` lets a report of this severity through.
+    pub fn shows(&self, severity: Severity) -> bool {
+        let least =
+            self.show("client_min_messages").ok().and_then(|least| MESSAGES.iter().position(|known| *known == least));
+        let place = match severity {
+            Severity::Debug => "debug1",
+            Severity::Log => "log",
+            Severity::Notice => "notice",
+            Severity::Warning => "warning",
+            Severity::Info | Severity::Error | Severity::Fatal => return true,
+        };
+        least <= MESSAGES.iter().position(|known| *known == place)
+    }
+
+    /// Functions read the settings of clients and extensions without the session.
+    fn tell_extensions(&mut self) {
+        if self.values.own != *self.format.extensions {
+            self.format.extensions = Arc::new(self.values.own.clone());
+            self.generation += 1;
+        }
+    }
+
+    fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
+        if self.values.rows[at] == value {
+            return None;
+        }
+        Arc::make_mut(&mut self.values).rows[at] = value;
+        self.generation += 1;
+        if ANALYSIS_SETTINGS.contains(&ROWS[at].name) {
+            self.analysis_key = self.values.analysis_key();
+        }
+        let value = &self.values.rows[at].clone();
+        match ROWS[at].name {
+            "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
+            SEARCH_PATH => self.path = oids::split_list(value).into(),
+            ROLE | SESSION_AUTHORIZATION => self.name_users(),
+            REPLICATION_ROLE => self.typed.replica = value == "replica",
+            "row_security" => self.typed.row_security = value == "on",
+            "statement_timeout" => self.typed.statement_timeout = timeout(value),
+            "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),
+            "lock_timeout" => self.typed.lock_timeout = timeout(value),
+            "idle_in_transaction_session_timeout" => self.typed.idle_in_transaction_timeout = timeout(value),
+            "default_transaction_isolation" => {
+                self.typed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
+            }
+            "default_transaction_read_only" => self.typed.default_read_only = value == "on",
+            COLUMNAR => self.typed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
+            "plan_cache_mode" => {
+                self.typed.plan_cache_mode = match value.as_str() {
+                    "force_generic_plan" => PlanCacheMode::ForceGeneric,
+                    "force_custom_plan" => PlanCacheMode::ForceCustom,
+                    _ => PlanCacheMode::Auto,
+                }
+            }
+            READ_FROM => self.typed.reads_nearest = value == "nearest",
+            "DateStyle" => self.format.date_format = date_format(value),
+            "IntervalStyle" => self.format.interval_style = interval_style(value),
+            TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
+            "bytea_output" => self.format.bytea_escape = value == "escape",
+            "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
+            _ => {}
+        }
+        ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
+    }
+
+    fn checked(&self, row: &Row, value: &str) -> SqlResult<String> {
+        let invalid = || invalid(row.name, value);
+        Ok(match row.kind {
+            Kind::Fixed => {
+                return Err(SqlError::new(
+                    SqlState::CANT_CHANGE_RUNTIME_PARAM,
+                    format!("parameter \"{}\" cannot be changed", row.name),
+                ));
+            }
+            Kind::Free => value.to_owned(),
+            Kind::DefaultOnly => {
+                let is_same = |on| idle_settings::switch(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !idle_settings::switch(value).is_some_and(is_same) {
+                    return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
+                }
+                row.default.to_owned()
+            }
+            Kind::OneOf(words) => {
+                let lower = value.to_lowercase();
+                if !words.contains(&lower.as_str()) {
+                    return Err(invalid().with_hint(format!("Available values: {}.", words.join(", "))));
+                }
+                match (row.name, lower.as_str()) {
+                    ("default_transaction_isolation" | "transaction_isolation", level) => {
+                        Isolation::named(level)?;
+                        lower
+                    }
+                    (_, "true" | "yes" | "1") => "on".to_owned(),
+                    (_, "false" | "no" | "0") => "off".to_owned(),
+                    _ => lower,
+                }
+            }
+            Kind::Integer(min, max) => {
+                let number: i32 = value.trim().parse().map_err(|_| invalid())?;
+                if !(min..=max).contains(&number) {
+                    let message =
+                        format!("{number} is outside the valid range for parameter \"{}\" ({min} .. {max})", row.name);
+                    return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                number.to_string()
+            }
+            Kind::Duration => shown_duration(duration(value).ok_or_else(invalid)?),
+            Kind::TimeZone => zone::kept(value)?,
+            Kind::Encoding => encoding(value)
+                .ok_or_else(|| invalid().with_hint("Text is sent and received in UTF8; clients convert it."))?,
+            Kind::SearchPath if oids::is_list(value) => value.to_owned(),
+            Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
+            Kind::TextSearch => pg::languages::named(value).ok_or_else(invalid)?.to_owned(),
+            Kind::DateStyle => date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
+        })
+    }
+}
+
+fn invalid(name: &str, value: &str) -> SqlError {
+    let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+/// As SHOW gives it: `Postgres, DMY`. What is not said stays as it was.
+fn date_style(value: &str, before: &str) -> Option<String> {
+    let (mut style, mut order) = before.split_once(", ").unwrap_or(("ISO", "MDY"));
+    for word in value.split(',').map(|word| word.trim().to_lowercase()) {
+        match word.as_str() {
+            "iso" => style = "ISO",
+            "sql" => style = "SQL",
+            "german" => style = "German",
+            word if word.starts_with("postgres") => style = "Postgres",
+            "mdy" | "us" | "noneuro" | "noneuropean" => order = "MDY",
+            "dmy" | "euro" | "european" => order = "DMY",
+            "ymd" => order = "YMD",
+            "default" => (style, order) = ("ISO", "MDY"),
+            _ => return None,
+        }
+    }
+    if value.to_lowercase().contains("german") && !value.contains(',') {
+        order = "DMY";
+    }
+    Some(format!("{style}, {order}"))
+}
+
+/// 22023 for what is no number from 0 to 1.
+fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
+    match value.trim().parse::<f64>() {
+        Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
+        Ok(number) => {
+            let message = format!("{number} is outside the valid range for parameter \"{name}\" (0 .. 1)");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        Err(_) => Err(invalid(name, value)),
+    }
+}
+
+fn date_format(value: &str) -> DateFormat {
+    let (style, order) = value.split_once(", ").unwrap_or_default();
+    let style = match style {
+        "SQL" => DateStyle::Sql,
+        "German" => DateStyle::German,
+        "Postgres" => DateStyle::Postgres,
+        _ => DateStyle::Iso,
+    };
+    let order = match order {
+        "DMY" => DateOrder::Dmy,
+        "YMD" => DateOrder::Ymd,
+        _ => DateOrder::Mdy,
+    };
+    DateFormat { style, order }
+}
+
+fn interval_style(value: &str) -> IntervalStyle {
+    match value {
+        "postgres_verbose" => IntervalStyle::PostgresVerbose,
+        "sql_standard" => IntervalStyle::SqlStandard,
+        "iso_8601" => IntervalStyle::Iso8601,
+        _ => IntervalStyle::Postgres,
+    }
+}
+
+/// Milliseconds in the largest unit that holds them, as SHOW gives them.
+fn shown_duration(milliseconds: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
+    let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
+    unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
+}
+
+/// 0 means no timeout.
+fn timeout(value: &str) -> Option<Duration> {
+    duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
+}
+
+/// `250`, `250ms`, `2s`, `1min`, `1h`, `1d` in milliseconds.
+fn duration(value: &str) -> Option<u64> {
+    let value = value.trim();
+    let digits = value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len());
+    let number: u64 = value[..digits].parse().ok()?;
+    let unit = match value[digits..].trim() {
+        "" | "ms" => 1,
+        "s" => 1000,
+        "min" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return None,
+    };
+    number.checked_mul(unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
+        let mut settings = Settings::default();
+        for (name, value) in crate::session::start_options::all(startup)? {
+            settings.set(&name, &value)?;
+        }
+        settings.begin();
+        Ok(settings)
+    }
+
+    #[test]
+    fn values_are_checked_and_reported() {
+        let mut settings = started(&[("TimeZone".into(), "europe/vienna".into())]).unwrap();
+        assert_eq!(settings.show("timezone").unwrap(), "Europe/Vienna");
+        assert_eq!(settings.set("application_name", "x").unwrap(), Some(("application_name".into(), "x".into())));
+        assert_eq!(settings.set("client_encoding", "utf-8").unwrap(), None);
+        assert_eq!(settings.set("client_encoding", "latin1").unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE);
+        assert_eq!(settings.set("server_version", "9").unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
+        assert_eq!(settings.show("nonsense").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+        settings.set("statement_timeout", "2s").unwrap();
+        assert_eq!(settings.typed.statement_timeout, Some(Duration::from_secs(2)));
+        assert_eq!(settings.set("DateStyle", "ISO, DMY").unwrap().unwrap().1, "ISO, DMY");
+        settings.reset_all();
+        assert_eq!(settings.show("TimeZone").unwrap(), "Europe/Vienna");
+    }
+
+    #[test]
+    fn clients_begin_as_they_do_with_postgresql() {
+        let startup =
+            [("client_encoding", "'utf-8'"), ("options", "-csearch_path=\"a\",public -c geqo=off"), ("geqo", "on")];
+        let settings = started(&startup.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        assert_eq!(settings.show("client_encoding").unwrap(), "UTF8");
+        assert_eq!(settings.show("search_path").unwrap(), "\"a\",public");
+        assert_eq!(settings.show("geqo").unwrap(), "on", "what is named by itself counts more than options");
+        let wrong = |options: &str| started(&[("options".into(), options.into())]).unwrap_err().sqlstate;
+        assert_eq!(wrong("-c nonsense=1"), SqlState::UNDEFINED_OBJECT);
+        assert_eq!(wrong("-c search_path=\""), SqlState::INVALID_PARAMETER_VALUE);
+    }
+
+    #[test]
+    fn clients_have_settings_of_their_own() {
+        let mut settings = Settings::default();
+        assert_eq!(settings.show("app.user").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+        let before = settings.values();
+        settings.set("App.User", "7").unwrap();
+        assert_eq!(settings.show("app.user").unwrap(), "7");
+        settings.restore(&before);
+        assert_eq!(settings.show("app.user").unwrap(), "", "known from now on, and empty");
+        assert_eq!(settings.set("flaredb.nonsense", "1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+        assert_eq!(settings.set("a b.c", "1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+    }
+}

@@ -1,0 +1,216 @@
+//! The Query message: several statements, each with its own portal.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use catalog::error::SqlResult;
+
+use super::{
+    Active, Session, Step,
+    batch::Batch,
+    own::{self, Read},
+    portal::{Portal, Prepared, Progress},
+    transaction::State,
+};
+use crate::{
+    statement::{Command, check_no_parameters, split},
+    thread::yield_now,
+};
+
+/// After so many statements of one message other tasks of the thread have their turn: each of them may end without waiting for anything.
+const STATEMENTS_AT_ONCE: usize = 64;
+
+/// What is left of a Query message.
+pub(super) struct Queue {
+    /// Statements that have not started.
+    rest: VecDeque<Parsed>,
+    /// There was only one: outside a transaction it is one of its own.
+    single: bool,
+    running: Option<Portal>,
+    /// The row description of `running` has been sent.
+    described: bool,
+    /// Statements begun.
+    begun: usize,
+}
+
+/// One statement of a Query message.
+#[derive(Clone)]
+pub(super) struct Parsed {
+    sql: String,
+    pub(super) read: Read,
+    /// Characters of the message before it.
+    before: u32,
+}
+
+impl Queue {
+    /// From the first statement on.
+    pub(super) fn of(statements: impl IntoIterator<Item = Parsed>) -> Self {
+        let rest: VecDeque<Parsed> = statements.into_iter().collect();
+        let single = rest.len() == 1;
+        Queue { rest, single, running: None, described: false, begun: 0 }
+    }
+
+    pub(super) fn running_portal(&mut self) -> Option<&mut Portal> {
+        self.running.as_mut()
+    }
+}
+
+/// A statement without the blanks around it and the semicolons at its end.
+fn trimmed(sql: &str) -> &str {
+    sql.trim_ascii_start().trim_end_matches(|letter: char| letter == ';' || letter.is_ascii_whitespace())
+}
+
+impl Session {
+    /// Query: then call [`Session::next`] until `None`. After an error the rest of the text is dropped.
+    pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
+        self.begin_statement(sql)?;
+        self.portals.remove("");
+        if let Some(portal) = self.known(sql) {
+            let queue =
+                Queue { rest: VecDeque::new(), single: true, running: Some(portal), described: false, begun: 0 };
+            self.active = Active::Simple(Box::new(queue));
+            return Ok(());
+        }
+        let queue = self.parsed(sql);
+        if queue.is_err() {
+            self.transaction.message_us = None;
+            self.fail(false);
+        }
+        let queue = Box::new(queue?);
+        let idle = matches!(self.transaction.state, State::Idle);
+        let statements = if idle && !queue.single { queue.rest.iter().cloned().collect() } else { Vec::new() };
+        self.active = match Batch::new(queue, statements) {
+            Ok(batch) => Active::Batch(batch),
+            Err(queue) => Active::Simple(queue),
+        };
+        Ok(())
+    }
+
+    /// A statement that the gateway's cache has, without parsing it. The cache has only texts of one statement.
+    fn known(&mut self, sql: &str) -> Option<Portal> {
+        self.transaction.check().ok()?;
+        let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), self.gateway.planner());
+        let scope = self.cache_scope(&catalog);
+        let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
+            let (plan, ..) = planner.find_text(sql, &[], scope)?;
+            plan.param_types.is_empty().then_some((plan, Vec::new()))
+        })?;
+        Some(Portal::new(
+            Arc::new(Prepared { unparsed: true, simple: true, ..Prepared::new(sql.to_owned(), plan) }),
+            params,
+        ))
+    }
+
+    fn parsed(&mut self, sql: &str) -> SqlResult<Queue> {
+        let texts = split(sql);
+        let mut rest = VecDeque::with_capacity(texts.len());
+        let (mut at, mut characters) = (0, 0);
+        for text in &texts {
+            // The client counts from where its message began.
+            let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
+            characters += sql[at..begin].chars().count();
+            at = begin;
+            let before = u32::try_from(characters).unwrap_or(0);
+            let read = own::read(text, &self.backend.database.name).map_err(|error| {
+                let ended = sql[begin + text.len()..].starts_with(';');
+                let error = if ended { error.before_semicolon(text) } else { error };
+                error.shifted(before)
+            })?;
+            rest.push_back(Parsed { sql: (*text).to_owned(), read, before });
+        }
+        if rest.is_empty() {
+            rest.push_back(Parsed { sql: String::new(), read: Read::Command(Command::Empty), before: 0 });
+        }
+        Ok(Queue::of(rest))
+    }
+
+    pub(super) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+        loop {
+            if let Some(copy) = &mut self.copy_in
+                && let Some(step) = copy.announce()
+            {
+                self.active = Active::Simple(queue);
+                return Ok(Some(step));
+            }
+            let Some(mut portal) = queue.running.take() else {
+                match self.next_statement(&mut queue).await? {
+                    true => continue,
+                    false => return Ok(None),
+                }
+            };
+            if matches!(portal.progress, Progress::New) {
+                let running = self.start(&mut portal, queue.single).await?;
+                portal.progress = Progress::Running(Box::new(running));
+                queue.described = false;
+                queue.running = Some(portal);
+                continue;
+            }
+            if !queue.described {
+                queue.described = true;
+                if let Some(fields) = portal.fields() {
+                    queue.running = Some(portal);
+                    self.active = Active::Simple(queue);
+                    return Ok(Some(Step::Fields(fields)));
+                }
+            }
+            let step = self.advance(&mut portal, &mut None).await?;
+            match step {
+                Some(Step::Done(_) | Step::Empty) => {}
+                _ => queue.running = Some(portal),
+            }
+            self.active = Active::Simple(queue);
+            return Ok(step);
+        }
+    }
+
+    /// Plans the next statement; `false` when there is none, and the implicit transaction has been committed.
+    async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
+        let Some(Parsed { sql, read, before }) = queue.rest.pop_front() else {
+            if !self.in_block() {
+                self.hold_cursors().await?;
+                self.commit().await?;
+            }
+            return Ok(false);
+        };
+        queue.begun += 1;
+        if queue.begun.is_multiple_of(STATEMENTS_AT_ONCE) {
+            yield_now().await;
+        }
+        // Those of PREPARE and of functions get their values elsewhere.
+        let has_own = matches!(read, Read::Command(Command::Prepare(_) | Command::Define(_)));
+        let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
+        let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
+        let prepared = match planned {
+            Ok(prepared) => Arc::new(Prepared { simple: true, ..prepared }),
+            Err(error) => {
+                self.fail(queue.single);
+                return Err(error.shifted(before));
+            }
+        };
+        if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.single) {
+            let (sql, planner, scope) =
+                (trimmed(&prepared.sql), self.gateway.planner(), self.cache_scope(&analysis.catalog));
+            planner.offer_shape(sql, &prepared.plan, analysis, scope);
+            planner.offer_text((sql, &prepared.command), &[], &prepared.plan, analysis, scope);
+        }
+        let formats = self.simple_formats(&prepared.command);
+        queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
+        Ok(true)
+    }
+
+    /// BEGIN was said and neither COMMIT nor ROLLBACK since.
+    pub(super) fn in_block(&self) -> bool {
+        match &self.transaction.state {
+            State::Idle => false,
+            State::Open(open) => open.explicit,
+            State::Failed { explicit, .. } => *explicit,
+        }
+    }
+
+    /// After an error of a Query message nothing of an implicit transaction is left.
+    pub(super) fn end_implicit(&mut self) {
+        if !self.in_block() {
+            self.end_portals();
+            self.rollback();
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Exported snapshots (PostgreSQL manual, 9.27.5): sessions on any nodes read at the same timestamp.
+//!
+//! An identifier has the exporter's process id and the timestamp. The exporter's open transaction keeps the versions from garbage collection.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use proto::Timestamp;
+
+use super::{Session, portal::Running};
+use table::write::Isolation;
+
+fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
+    let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
+    Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
+}
+
+impl Session {
+    /// `pg_export_snapshot()`. 25001 behind a savepoint.
+    pub(super) async fn export_snapshot(&mut self) -> SqlResult<String> {
+        let open = self.open(false)?;
+        if !open.savepoints.is_empty() {
+            return Err(SqlError::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "cannot export a snapshot from a subtransaction",
+            ));
+        }
+        let txn = self.txn().await?;
+        if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
+            return Err(SqlError::unsupported("an export of an imported or past snapshot"));
+        }
+        Ok(format!("{:08X}-{:016X}-1", self.backend.pid, txn.read_ts().await?.0))
+    }
+
+    /// SET TRANSACTION SNAPSHOT. 22023 unless the exporting transaction is still open, in the same database.
+    pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<Running> {
+        let open = self.open(false)?;
+        if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
+            let message = "SET TRANSACTION SNAPSHOT must be called before any query";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        match open.isolation {
+            Isolation::RepeatableRead => {}
+            Isolation::Serializable => return Err(SqlError::unsupported("an imported snapshot at SERIALIZABLE")),
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => {
+                let message =
+                    "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+        }
+        let message = format!("invalid snapshot identifier: \"{identifier}\"");
+        let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
+        let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
+        // From here on this transaction keeps the versions, so the exporter only has to be open afterwards.
+        let txn = client.begin_with_snapshot(ts).await?;
+        let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let exporter = sessions.find(|session| session.pid == pid && (1..=ts.0).contains(&session.transaction));
+        if exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?.database_id != self.backend.database.id {
+            return Err(SqlError::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot import a snapshot from a different database",
+            ));
+        }
+        self.begin_with(&txn)?.unread = false;
+        Ok(Running::done("SET"))
+    }
+}

@@ -1,0 +1,151 @@
+//! Bulk loads of COPY and INSERT … SELECT. A table that only this transaction knows is loaded directly.
+//!
+//! Staging: many rows for a table that never had a row are loaded under a new storage id.
+//!
+//! ```text
+//!   rows ──► new storage id ──► table still blank, and locked without a wait? ── yes ──► COMMIT swaps the descriptor
+//!                                                                             └─ no ───► the rows are inserted as usual
+//! ```
+//!
+//! The load holds only the statement's own ROW EXCLUSIVE lock, so other sessions read and write the table meanwhile.
+//! ACCESS EXCLUSIVE is held for the commit alone. That is why only a statement outside of a transaction block is staged.
+
+use std::sync::Arc;
+
+use catalog::{
+    Table,
+    error::{SqlResult, SqlState},
+    garbage,
+    table_locks::Mode,
+};
+use kv::ScanOptions;
+use proto::keyspace::{SQL_KEYSPACE, index_range};
+
+use super::Session;
+use crate::{
+    ddl::{Pending, foreign_key},
+    gateway::Gateway,
+    table_locks::Ask,
+};
+use table::write::{BulkWriter, Certainty, Target, WriteOptions};
+
+/// From so many rows on, a bulk load saves more time than the change of the catalog costs.
+pub(super) const LEAST_ROWS: usize = 10_000;
+
+/// A table and its successor. Dropping this deletes the successor's rows, unless a transaction has taken them over.
+pub(super) struct Staged {
+    gateway: Arc<Gateway>,
+    table: Table,
+    successor: Table,
+    is_taken: bool,
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        if !self.is_taken {
+            self.gateway.collect(vec![self.successor.storage_id]);
+        }
+    }
+}
+
+/// The table's rows need no check against other rows, and no index of the table is being built.
+pub(super) fn suits(table: &Table) -> bool {
+    !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
+}
+
+impl Session {
+    /// Begins a bulk load, if the table allows one. `may_stage`: the statement is a transaction of its own, and has many rows.
+    pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
+        let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
+        let writer = |table: &Table| {
+            BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), &gateway.config().spill)
+        };
+        if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
+            Arc::make_mut(pending).fill(storage);
+            gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
+            return Ok(Some(writer(table)));
+        }
+        let staged = if may_stage && suits(table) { self.stage(table).await? } else { None };
+        let open = self.open(false)?;
+        open.staged = staged;
+        Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
+    }
+
+    /// Finishes a load, and makes its rows part of the open transaction.
+    pub(super) async fn end_load(&mut self, mut writer: BulkWriter) -> SqlResult<()> {
+        writer.finish().await?;
+        match self.open(false)?.staged.take() {
+            Some(staged) => self.adopt(staged).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Begins to stage rows for `table`. `None` unless the table is blank.
+    async fn stage(&mut self, table: &Table) -> SqlResult<Option<Staged>> {
+        let gateway = Arc::clone(&self.gateway);
+        if !is_blank(&gateway, table).await? {
+            return Ok(None);
+        }
+        let mut successor = foreign_key::next(table);
+        successor.storage_id = gateway.new_ids(1).await?;
+        gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
+        Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
+    }
+
+    /// Makes the staged rows part of the open transaction.
+    async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
+        let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
+        // The first look spares a table in use the lock.
+        if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
+            let catalog = self.catalog.of(self.backend.database.id);
+            let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
+            if is_unchanged && is_blank(&gateway, &table).await? {
+                let mut pending = Pending::new(&catalog);
+                pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
+                self.open(false)?.pending = Some(Arc::new(pending));
+                self.schema_changes += 1;
+                staged.is_taken = true;
+                return Ok(());
+            }
+        }
+        let txn = self.txn().await?;
+        let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
+        let settings = &self.timed_settings();
+        self.guard()
+            .run(async {
+                let reader = gateway.client().begin().await?;
+                let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
+                while let Some(page) = scan.next_page().await? {
+                    let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value));
+                    let rows = rows.collect::<SqlResult<Vec<_>>>()?;
+                    to.insert(
+                        &txn,
+                        &rows,
+                        WriteOptions { certainty: Certainty::Read, settings, plant: gateway.plant() },
+                    )
+                    .await?;
+                }
+                Ok(())
+            })
+            .await
+    }
+
+    async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
+        let ask = Ask { wait: false, ..self.ask("the end of a bulk load") };
+        match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
+            Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
+            locked => locked.map(|()| true),
+        }
+    }
+}
+
+/// A new storage id loses nothing: the table has no row, no history and no border of SPLIT AT.
+async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
+    let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
+    for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {
+        if !gateway.client().is_blank(&range).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,220 @@
+//! What a session hands to the protocol: fields, rows, tags.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray},
+    record_batch::RecordBatch,
+};
+use bytes::{BufMut, BytesMut};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, Format, FormatSettings, PgType, arrow::datum_at, binary, text},
+};
+
+use crate::{
+    copy::out::CopyMessages,
+    field::Field,
+    keyplan::stored::{StoredRows, Value},
+};
+
+/// What CopyInResponse and CopyOutResponse say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyFormat {
+    /// How many columns.
+    pub columns: i16,
+    /// All of them, and the whole, are binary; otherwise text.
+    pub binary: bool,
+}
+
+/// The next thing the client should see.
+#[derive(Debug)]
+pub enum Step {
+    /// RowDescription; only in the simple protocol.
+    Fields(Arc<[Field]>),
+    /// DataRows.
+    Rows(RowBatch),
+    /// PortalSuspended: `max_rows` were sent and there may be more.
+    Suspended,
+    /// CommandComplete with this tag.
+    Done(String),
+    /// EmptyQueryResponse.
+    Empty,
+    /// CopyInResponse. The protocol now feeds `Session::copy_data`, `copy_done` or `copy_fail`, then asks for the next step.
+    CopyIn(CopyFormat),
+    /// CopyOutResponse; [`Step::CopyData`] follow, then [`Step::CopyEnd`].
+    CopyOut(CopyFormat),
+    /// Messages CopyData.
+    CopyData(CopyMessages),
+    /// CopyDone; [`Step::Done`] follows.
+    CopyEnd,
+}
+
+/// Types and settings all rows of a result share.
+#[derive(Debug)]
+pub struct RowShape {
+    /// Of the columns.
+    pub types: Vec<ColumnType>,
+    /// Of the session, as of the statement's start.
+    pub settings: FormatSettings,
+}
+
+#[derive(Clone, Debug)]
+enum RowData {
+    /// Row after row.
+    Datums(Vec<Datum>),
+    Arrow(RecordBatch),
+    Stored(StoredRows),
+}
+
+/// Some rows of a result.
+#[derive(Clone, Debug)]
+pub struct RowBatch {
+    shape: Arc<RowShape>,
+    rows: usize,
+    data: RowData,
+}
+
+impl RowBatch {
+    /// `rows` rows of datums, row after row.
+    pub fn from_datums(shape: Arc<RowShape>, rows: usize, datums: Vec<Datum>) -> Self {
+        debug_assert_eq!(datums.len(), rows * shape.types.len());
+        RowBatch { shape, rows, data: RowData::Datums(datums) }
+    }
+    /// An Arrow batch.
+    pub fn from_arrow(shape: Arc<RowShape>, batch: RecordBatch) -> Self {
+        RowBatch { shape, rows: batch.num_rows(), data: RowData::Arrow(batch) }
+    }
+    pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
+        RowBatch { shape, rows: rows.count(), data: RowData::Stored(rows) }
+    }
+    /// How many rows.
+    pub fn len(&self) -> usize {
+        self.rows
+    }
+    /// None at all.
+    pub fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+    /// How many columns.
+    pub fn width(&self) -> usize {
+        self.shape.types.len()
+    }
+    /// The rows from `at` on, taken off: `self` keeps the ones before.
+    pub fn split_off(&mut self, at: usize) -> RowBatch {
+        let at = at.min(self.rows);
+        let rest = self.rows - at;
+        self.rows = at;
+        let data = match &mut self.data {
+            RowData::Datums(datums) => RowData::Datums(datums.split_off(at * self.shape.types.len())),
+            RowData::Arrow(batch) => {
+                let tail = batch.slice(at, rest);
+                *batch = batch.slice(0, at);
+                RowData::Arrow(tail)
+            }
+            RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
+        };
+        RowBatch { shape: Arc::clone(&self.shape), rows: rest, data }
+    }
+    /// A copy of `count` rows from `at` on, all of which there are.
+    pub fn slice(&self, at: usize, count: usize) -> RowBatch {
+        let width = self.shape.types.len();
+        let data = match &self.data {
+            RowData::Datums(datums) => RowData::Datums(datums[at * width..(at + count) * width].to_vec()),
+            RowData::Arrow(batch) => RowData::Arrow(batch.slice(at, count)),
+            RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
+        };
+        RowBatch { shape: Arc::clone(&self.shape), rows: count, data }
+    }
+    /// About how many bytes of memory the rows take.
+    pub fn bytes(&self) -> usize {
+        match &self.data {
+            RowData::Datums(datums) => size_of_val(&**datums) + datums.iter().map(Datum::heap_bytes).sum::<usize>(),
+            RowData::Arrow(batch) => {
+                let bytes = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or_default();
+                batch.columns().iter().map(bytes).sum()
+            }
+            RowData::Stored(rows) => rows.bytes(),
+        }
+    }
+    /// Value of a row (below [`RowBatch::len`]) and column.
+    pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
+        match &self.data {
+            RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
+            RowData::Arrow(batch) => datum_at(batch.column(column), row),
+            RowData::Stored(rows) => rows.datum(row, column),
+        }
+    }
+    /// Appends a DataRow's body (column count, then length and bytes of every column) for a row below [`RowBatch::len`].
+    /// `formats` is empty (all text), of one element (for all columns) or of one for each.
+    pub fn encode_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
+        let width = self.shape.types.len();
+        out.put_i16(width as i16);
+        let mut scratch = String::new();
+        let stored = if let RowData::Stored(rows) = &self.data { rows.values(row)? } else { Vec::new() };
+        for column in 0..width {
+            let format = match formats {
+                [] => Format::Text,
+                [one] => *one,
+                each => each[column],
+            };
+            match &self.data {
+                RowData::Datums(datums) => {
+                    self.encode(&datums[row * width + column], column, format, &mut scratch, out);
+                }
+                RowData::Arrow(batch) => match batch.column(column).as_string_opt::<i32>() {
+                    Some(texts) if texts.is_valid(row) && self.put_text(texts.value(row).as_bytes(), column, out) => {}
+                    _ => self.encode(&datum_at(batch.column(column), row)?, column, format, &mut scratch, out),
+                },
+                RowData::Stored(rows) => match &stored[column] {
+                    Value::Text(text) if self.put_text(text, column, out) => {}
+                    Value::Text(_) => self.encode(&rows.datum(row, column)?, column, format, &mut scratch, out),
+                    Value::Datum(datum) => self.encode(datum, column, format, &mut scratch, out),
+                },
+            }
+        }
+        Ok(())
+    }
+    /// Appends a text, which is the same in both formats. `false`: it needs blanks, and its characters have to be counted.
+    #[inline]
+    fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
+        let column_type = self.shape.types[column];
+        let blanks = match column_type.pg_type {
+            PgType::Bpchar if !text.is_ascii() => return false,
+            PgType::Bpchar => (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.len()),
+            _ => 0,
+        };
+        out.extend_from_slice(&((text.len() + blanks) as i32).to_be_bytes());
+        out.extend_from_slice(text);
+        if blanks > 0 {
+            out.put_bytes(b' ', blanks);
+        }
+        true
+    }
+    fn encode(&self, datum: &Datum, column: usize, format: Format, scratch: &mut String, out: &mut BytesMut) {
+        let column_type = self.shape.types[column];
+        match (datum, format) {
+            (Datum::Null, _) => out.put_i32(-1),
+            (Datum::Text(text), _) if self.put_text(text.as_bytes(), column, out) => {}
+            (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
+            (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
+            (_, Format::Text) => {
+                scratch.clear();
+                text::format(datum, column_type, &self.shape.settings, scratch);
+                put_cell(scratch, out);
+            }
+            (_, Format::Binary) => {
+                let at = out.len();
+                out.put_i32(0);
+                binary::send(datum, column_type, &self.shape.settings, out);
+                let len = (out.len() - at - 4) as i32;
+                out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+            }
+        }
+    }
+}
+
+fn put_cell(text: impl AsRef<[u8]>, out: &mut BytesMut) {
+    out.extend_from_slice(&(text.as_ref().len() as i32).to_be_bytes());
+    out.extend_from_slice(text.as_ref());
+}

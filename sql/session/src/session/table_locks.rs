@@ -1,0 +1,197 @@
+//! LOCK TABLE, and waiting for tables that others have locked.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Entered,
+    access::Class,
+    acl,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+    names, store,
+    table_locks::Mode,
+};
+use pg::ddl::Lock;
+
+use super::{Session, portal::Running, run::guarded};
+use crate::{
+    ddl::Pending,
+    table_locks::{Ask, Wanted, not_available},
+};
+use table::write::locking;
+
+/// The ids and names of what LOCK TABLE locks for a name: a table with its descendants, or a view with all that it reads (manual, LOCK).
+/// 42501 without a privilege that allows `mode`.
+fn lock_targets(
+    catalog: &CatalogSnapshot,
+    name: &RelationName,
+    only: bool,
+    mode: Mode,
+) -> SqlResult<Vec<(u32, String)>> {
+    let any = match mode {
+        Mode::AccessShare => acl::SELECT,
+        Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+        _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+    };
+    let family = |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
+    let found = match catalog.relation(name) {
+        Ok(table) => {
+            catalog.check_columns(table, &[], any)?;
+            return Ok(family(table.id).filter(|(id, _)| !only || *id == table.id).collect());
+        }
+        Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
+    };
+    let view_of = |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|own| own.kind == pg::ObjectKind::View);
+    let Some(view) = view_of(found.oid) else {
+        return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name)));
+    };
+    catalog.check(&found, any)?;
+    let mut targets = vec![(view.id, view.name.clone())];
+    for (oid, through) in names::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
+        let Some(relation) = catalog.securable(oid) else { continue };
+        match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
+            (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
+            (_, Some(table)) if relation.class == Class::Table => targets.extend(family(table.id)),
+            _ => continue,
+        }
+        if catalog.held(catalog.reader(through), &relation).privileges & any == 0 {
+            return Err(relation.refusal());
+        }
+    }
+    Ok(targets)
+}
+
+impl Session {
+    /// How a statement asks for table locks.
+    pub(super) fn ask(&self, sql: &str) -> Ask {
+        Ask { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
+    }
+
+    /// LOCK TABLE. 25P01 for a `single` statement, whose lock would end at once. 55P03 with NOWAIT.
+    pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<Running> {
+        if single && !self.in_block() {
+            let message = "LOCK TABLE can only be used in transaction blocks";
+            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.is_past() {
+            return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
+        }
+        let mode = Mode::ALL[lock.mode];
+        let ask = Ask { wait: !lock.nowait, ..self.ask(sql) };
+        for target in &lock.tables {
+            let held = self.catalog.held();
+            guarded(self, held).await?;
+            let mut locked = Vec::new();
+            // Another session may drop or replace a relation during a wait.
+            loop {
+                let wanted = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
+                if wanted == locked {
+                    break;
+                }
+                for (id, name) in &wanted {
+                    if !self.is_own(*id) {
+                        self.lock_id((*id, name), mode, &ask).await?;
+                    }
+                }
+                locked = wanted;
+            }
+        }
+        Ok(Running::done("LOCK TABLE"))
+    }
+
+    /// Locks what a change of the schema changes; names are looked up anew behind each wait.
+    pub(super) async fn lock_for(
+        &mut self,
+        sql: &str,
+        wanted: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
+    ) -> SqlResult<()> {
+        let ask = self.ask(sql);
+        loop {
+            self.rebase();
+            let snapshot = self.snapshot();
+            let fence = Arc::clone(&self.transaction.fence);
+            let is_missing = |(id, mode): &(u32, Mode)| !self.is_own(*id) && !fence.held(*id).cover(*mode);
+            let missing: Vec<(u32, Mode)> = wanted(&snapshot).into_iter().filter(is_missing).collect();
+            if missing.is_empty() {
+                return Ok(());
+            }
+            for (id, mode) in missing {
+                let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
+                self.lock_id((id, &name), mode, &ask).await?;
+            }
+        }
+    }
+
+    /// Only this transaction knows the table, sequence or object with this id.
+    pub(super) fn is_own(&self, id: u32) -> bool {
+        !self.catalog.current().has(id)
+    }
+
+    /// Locks the records of the owners and privileges that a statement has changed in `pending`, until the transaction ends.
+    /// `false`: another transaction has changed one of them first, and this gateway has that change now.
+    pub(super) async fn lock_protections(&mut self, pending: &Pending, tag: &str) -> SqlResult<bool> {
+        let earlier = self.open(false)?.pending.clone();
+        let mut changes = Vec::from_iter(&pending.changes.protections);
+        changes.retain(|(key, _)| {
+            let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
+            id.is_none_or(|id| !self.is_own(id))
+                && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
+        });
+        if changes.is_empty() {
+            return Ok(true);
+        }
+        let keys = Vec::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
+        let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
+        let txn = self.begun().await?;
+        let lock = self.ask(tag).row_lock(kv::RowLockMode::Update);
+        guarded(self, async {
+            txn.lock_rows(&keys, &lock).await?;
+            tables.reach_version(store::version(&client.begin().await?).await?).await
+        })
+        .await?;
+        let newest = self.catalog.current();
+        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref()))
+    }
+
+    /// Locks a table by its id.
+    pub(super) async fn lock_id(&mut self, (table, name): (u32, &str), mode: Mode, ask: &Ask) -> SqlResult<()> {
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        fence.check()?;
+        if !mode.is_strong() {
+            return self.use_table((table, name), mode, ask).await;
+        }
+        if fence.held(table).cover(mode) {
+            return Ok(());
+        }
+        // One request fetches both timestamps.
+        let client = self.gateway.client().clone();
+        let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
+        let (txn, entering) = (txn?, entering?);
+        fence.wants(Some((table, mode)));
+        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), ask)).await;
+        fence.wants(None);
+        fence.check()?;
+        if taken? { Ok(()) } else { Err(not_available(name)) }
+    }
+
+    async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &Ask) -> SqlResult<()> {
+        // It is locked by its id, whatever the catalog says of it.
+        while let Entered::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
+            if !self.wait_for_table((table, mode), ask).await? {
+                return Err(not_available(name));
+            }
+        }
+        self.begun().await.map(drop)
+    }
+
+    /// Waits until no other session's lock is in the way of a use of a table; `false`: one is, and nobody waits.
+    pub(super) async fn wait_for_table(&mut self, (table, mode): (u32, Mode), ask: &Ask) -> SqlResult<bool> {
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        let txn = self.begun().await?;
+        let wanted = Wanted { table, mode, held: fence.held(table) };
+        fence.wants(Some((table, mode)));
+        let waited = guarded(self, tables.wait(&txn, wanted, ask)).await;
+        fence.wants(None);
+        waited
+    }
+}

@@ -1,0 +1,218 @@
+//! System tables about the session that reads them: its settings, prepared statements and cursors.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use catalog::{
+    error::SqlResult,
+    system::{
+        PG_CATALOG, privileges,
+        table::{SystemTable, text, truth},
+    },
+    types::Datum,
+};
+use pg::Value;
+
+use super::{Session, portal::Hold, settings::Settings};
+use crate::login::{
+    self,
+    rules::{ClientCert, Method, Rule, Word},
+};
+
+/// How a statement or a cursor got its name.
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    /// The statement that gave it: PREPARE, DECLARE, or what the message Parse held.
+    pub statement: String,
+    /// When, in microseconds since 1970.
+    pub at_us: u64,
+    /// By a statement, not by a message.
+    pub by_sql: bool,
+    /// How often it has run by a custom plan, and how often by a generic plan.
+    pub plan_counts: Arc<[AtomicI64; 2]>,
+}
+
+/// What PostgreSQL says of a setting.
+struct Described {
+    unit: &'static str,
+    vartype: &'static str,
+    /// Context, category, least and greatest value, possible words, two descriptions: as they stand in `pg_settings`.
+    rest: [(&'static str, &'static str); 7],
+}
+
+static DESCRIBED: LazyLock<HashMap<String, Described>> = LazyLock::new(|| {
+    let line = |line: &'static str| {
+        let mut fields = line.split('|');
+        let (name, unit, vartype) = (fields.next()?, fields.next()?, fields.next()?);
+        let columns = ["context", "category", "min_val", "max_val", "enumvals", "short_desc", "extra_desc"];
+        let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
+        Some((name.to_lowercase(), Described { unit, vartype, rest }))
+    };
+    include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).filter_map(line).collect()
+});
+
+/// Bytes or milliseconds of each unit.
+const UNITS: [(&str, f64); 13] = [
+    ("B", 1.0),
+    ("kB", 1024.0),
+    ("8kB", 8192.0),
+    ("MB", 1_048_576.0),
+    ("GB", 1_073_741_824.0),
+    ("TB", 1_099_511_627_776.0),
+    ("us", 0.001),
+    ("ms", 1.0),
+    ("s", 1000.0),
+    ("min", 60_000.0),
+    ("h", 3_600_000.0),
+    ("d", 86_400_000.0),
+    ("", 1.0),
+];
+
+/// A value that SHOW gives with a unit, as a number of the setting's own: `4MB` are 4096 of `kB`.
+fn in_unit(value: &str, unit: &str) -> String {
+    let size = |unit: &str| UNITS.iter().find(|(known, _)| *known == unit).map(|(_, size)| size);
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
+    let (said, own) = (value[digits.len()..].trim(), size(unit));
+    match (digits.parse::<f64>(), size(said), own) {
+        (Ok(number), Some(said), Some(own)) if !unit.is_empty() && value.len() > digits.len() => {
+            (number * said / own).round().to_string()
+        }
+        _ => value.to_owned(),
+    }
+}
+
+fn optional(value: &str) -> Datum {
+    if value.is_empty() { Datum::Null } else { text(value) }
+}
+
+fn pg_settings(now: &Settings) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_settings");
+    let (default, mut start) = (Settings::default(), now.clone());
+    start.reset_all();
+    for (name, value) in now.all() {
+        // PostgreSQL leaves out the few that it does not describe.
+        let Some(known) = DESCRIBED.get(&name.to_lowercase()) else { continue };
+        let shown = |value: &str| text(in_unit(value, known.unit));
+        let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
+        let source = match () {
+            () if start.show(name).is_ok_and(|first| first != value) => "session",
+            () if default.show(name).is_ok_and(|first| first != value) => "client",
+            () => "default",
+        };
+        let mut row = vec![
+            ("name", text(name)),
+            ("setting", shown(value)),
+            ("unit", optional(known.unit)),
+            ("vartype", text(known.vartype)),
+            ("source", text(source)),
+            ("boot_val", value_in(&default)),
+            ("reset_val", value_in(&start)),
+            ("pending_restart", truth(false)),
+        ];
+        row.extend(known.rest.iter().map(|(column, value)| (*column, optional(value))));
+        rows.push(&row);
+    }
+    rows
+}
+
+impl Session {
+    /// A statement or cursor gets its name now.
+    pub(super) fn named_now(&self, statement: &str, by_sql: bool) -> Named {
+        Named { statement: statement.to_owned(), at_us: self.gateway.now_us(), by_sql, plan_counts: Arc::default() }
+    }
+
+    /// The rows of a table about this session; `None` for another table.
+    pub(super) fn own_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
+        Ok(Some(match name {
+            "pg_settings" => pg_settings(&self.seen_settings()?),
+            "pg_prepared_statements" => self.pg_prepared_statements(),
+            "pg_hba_file_rules" => {
+                pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
+            }
+            "pg_cursors" => self.pg_cursors(),
+            _ => return Ok(None),
+        }))
+    }
+
+    fn pg_prepared_statements(&self) -> SystemTable {
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_prepared_statements");
+        for (name, prepared) in &self.statements {
+            let Some(named) = prepared.named.as_ref().filter(|_| !name.is_empty()) else { continue };
+            let types: Vec<String> =
+                prepared.plan.param_types.iter().map(|pg_type| format!("\"{}\"", pg_type.sql_name())).collect();
+            rows.push(&[
+                ("name", text(name)),
+                ("statement", text(&named.statement)),
+                ("prepare_time", Datum::TimestampTz(named.at_us as i64)),
+                ("parameter_types", text(format!("{{{}}}", types.join(",")))),
+                ("from_sql", truth(named.by_sql)),
+                ("custom_plans", Datum::Int8(named.plan_counts[0].load(Ordering::Relaxed))),
+                ("generic_plans", Datum::Int8(named.plan_counts[1].load(Ordering::Relaxed))),
+            ]);
+        }
+        rows
+    }
+
+    fn pg_cursors(&self) -> SystemTable {
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_cursors");
+        for (name, cursor) in &self.portals {
+            let Some(named) = &cursor.prepared.named else { continue };
+            rows.push(&[
+                ("name", text(name)),
+                ("statement", text(&named.statement)),
+                ("is_holdable", truth(cursor.hold != Hold::No)),
+                ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
+                ("is_scrollable", truth(cursor.cursor.is_some_and(|options| options.scroll != Some(false)))),
+                ("creation_time", Datum::TimestampTz(named.at_us as i64)),
+            ]);
+        }
+        rows
+    }
+}
+
+/// The login rules. They were checked when they were set, so no row has an error.
+fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
+    let word = |text: &str| Value::Text(text.to_owned());
+    let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));
+    let row = |rule: &Rule| {
+        let method = match rule.method {
+            Method::Trust => "trust",
+            Method::Reject => "reject",
+            Method::Scram => "scram-sha-256",
+            Method::Cert => "cert",
+        };
+        let option =
+            rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
+        vec![
+            Value::Int4(rule.line as i32),
+            word(rule.tls.map_or("host", |tls| if tls { "hostssl" } else { "hostnossl" })),
+            list(&rule.databases),
+            list(&rule.users),
+            rule.network.map_or(word("all"), |network| word(&network.addr().to_string())),
+            rule.network.map_or(Value::Null, |network| word(&network.netmask().to_string())),
+            word(method),
+            option.map_or(Value::Null, |option| privileges::array([format!("clientcert={option}")].into_iter())),
+            Value::Null,
+        ]
+    };
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
+    rows.extend(rules.iter().map(row).collect());
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_shown_in_the_settings_own_units() {
+        let shown = [("4MB", "kB"), ("4GB", "8kB"), ("2s", "ms"), ("1min", "ms"), ("0", "ms"), ("1.1", ""), ("on", "")];
+        let shown = shown.map(|(value, unit)| in_unit(value, unit));
+        assert_eq!(shown, ["4096", "524288", "2000", "60000", "0", "1.1", "on"]);
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps a transaction from altering a table that its own cursors read, or for which it has deferred checks or triggers.
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, Ddl};
+
+use super::{Session, portal::Hold};
+use crate::ddl::Pending;
+use table::constraint::unique::has_duplicate;
+
+impl Session {
+    /// 55006 if a statement has dropped, truncated or rewritten such a table, or names one in ALTER TABLE or CREATE INDEX.
+    pub(super) async fn check_tables_not_in_use(
+        &mut self,
+        statement: Option<&Ddl>,
+        (before, after): (&CatalogSnapshot, &Pending),
+        tag: &str,
+    ) -> SqlResult<()> {
+        let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        let (firings, mut checks, unique_values) = {
+            let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
+            let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
+            let mut deferred = self.open(false)?.deferred.lock();
+            (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
+        };
+        // PostgreSQL queues the check of a unique constraint only for a value that has met a duplicate.
+        for ((table, index), values) in unique_values {
+            let Some(table) = before.by_id(table) else { continue };
+            let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
+            let (reader, _) = self.reader().await?;
+            let reader = reader.at_fresh_snapshot();
+            if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
+                checks.insert(table.id);
+            }
+        }
+        let cursors = self.portals.values().filter(|portal| portal.cursor.is_some() && portal.hold != Hold::Done);
+        let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
+        let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
+        for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
+            // The rows of a deferred trigger have the columns that their table had when they were written.
+            let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
+                now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
+            });
+            if is_replaced || named.contains(&table.id) {
+                let reason = match read.contains(&table.id) {
+                    true => "is being used by active queries in this session",
+                    false => "has pending trigger events",
+                };
+                let command = tag.replace("TRUNCATE TABLE", "TRUNCATE");
+                let message = format!("cannot {command} \"{}\" because it {reason}", table.name);
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The ids of the tables that CREATE INDEX or ALTER TABLE works on. A change of a name alone disturbs nobody.
+fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
+    use AlterAction::{Rename, RenameColumn, RenameConstraint, SetSchema};
+    let tables = match statement {
+        Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
+        Ddl::AlterTable(alter) => match &alter.actions[..] {
+            [Rename(_) | RenameColumn { .. } | RenameConstraint { .. } | SetSchema(_)] => return Vec::new(),
+            actions if alter.only || !actions.iter().any(|action| action.recurses()) => {
+                catalog.relation(&alter.name).map(|table| vec![table])
+            }
+            _ => catalog.relation(&alter.name).map(|table| catalog.descendants(table.id)),
+        },
+        _ => return Vec::new(),
+    };
+    tables.unwrap_or_default().iter().map(|table| table.id).collect()
+}

@@ -1,0 +1,622 @@
+//! The session's transaction: none, open, or failed; BEGIN to COMMIT.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot, Fence,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    garbage,
+    journal::Version,
+    learned,
+    planted::Planted,
+    store,
+    system::oids,
+};
+use executor::plan_cache::CachedQuery;
+use futures::{FutureExt, future::select};
+use kv::{CommitOptions, DetachedRows, Floor, LockRelease, Txn};
+use parking_lot::Mutex;
+use proto::Timestamp;
+use table::{
+    constraint::{Deferred, Place},
+    counters::Counter,
+    reader::{OpenFills, Reader},
+    write::{Isolation, Target},
+};
+
+use super::{Session, TransactionStatus, settings::Values};
+use crate::{
+    ddl::{Pending, restore},
+    notify,
+    sequence::LockOwner,
+    table_locks::TableLocks,
+};
+
+/// How long an error message waits for the release of locks. A store that is away must not keep the error from the client.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// A transaction under way.
+pub(super) struct Open {
+    /// BEGIN was said: it lasts until COMMIT or ROLLBACK. Otherwise until the statement's end, or Sync.
+    pub explicit: bool,
+    /// Begun with its first statement that reads, writes or locks.
+    pub txn: Option<Txn>,
+    /// `txn` was begun to lock, and nothing has been read at its snapshot.
+    pub unread: bool,
+    /// now(), in microseconds since 1970 UTC.
+    pub now_us: i64,
+    /// What it changed of the schema.
+    pub pending: Option<Arc<Pending>>,
+    /// It must not write.
+    pub read_only: bool,
+    /// The catalog at the time of AS OF SYSTEM TIME, when it reads the past.
+    pub past: Option<Arc<CatalogSnapshot>>,
+    /// It reads from the nearest replicas, some seconds behind.
+    pub near: bool,
+    /// What its statements see.
+    pub isolation: Isolation,
+    /// Oldest first; names may repeat, the last one counts.
+    pub savepoints: Vec<Savepoint>,
+    /// The successor of a blank table, while the one statement of this transaction loads it.
+    pub staged: Option<super::staging::Staged>,
+    /// What SET and SET LOCAL changed in it; `None` when nothing.
+    pub settings: Option<ChangedSettings>,
+    /// Constraints that are checked at COMMIT.
+    pub deferred: Arc<Mutex<Deferred>>,
+}
+
+impl Open {
+    /// The snapshot of the next statement, if it has been taken already.
+    pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
+        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
+    }
+}
+
+/// What the settings will be when the transaction has ended.
+#[derive(Clone)]
+pub(super) struct ChangedSettings {
+    /// After ROLLBACK.
+    pub rolled_back: Values,
+    /// After COMMIT: without what SET LOCAL changed.
+    pub committed: Values,
+}
+
+/// A place that ROLLBACK TO goes back to.
+pub(super) struct Savepoint {
+    pub name: String,
+    pub place: kv::Savepoint,
+    /// The same in the transactions that fill unpublished tables around a block of a function.
+    pub fills: Vec<(kv::Txn, kv::Savepoint)>,
+    /// The access mode at that time. RELEASE brings it back too.
+    pub read_only: bool,
+    /// Of the row locks.
+    pub rows: kv::LockPlace,
+    /// The release of later row locks that an error has begun. It must end before rows are locked again.
+    pub unlocking: Option<LockRelease>,
+    /// Of the advisory locks.
+    pub advisory: usize,
+    /// Of the tables used, and of those locked in strong modes.
+    pub tables: (usize, usize),
+    /// The schema at that time.
+    pub schema: restore::Kept,
+    /// Of what it has to say.
+    pub said: crate::notification::Place,
+    /// The settings at that time.
+    pub settings: (Values, Option<ChangedSettings>),
+    /// The checks for COMMIT at that time.
+    pub deferred: Place,
+}
+
+pub(super) enum State {
+    Idle,
+    Open(Box<Open>),
+    /// A statement failed; the client has to say ROLLBACK (or, in an implicit one, Sync). Nothing is open any more, but for what
+    /// ROLLBACK TO may bring back.
+    Failed {
+        explicit: bool,
+        kept: Option<Box<Open>>,
+    },
+}
+
+pub(super) struct Transaction {
+    pub state: State,
+    pub fence: Arc<Fence>,
+    /// Its strong table locks.
+    pub tables: Arc<TableLocks>,
+    /// When the running message came, until a transaction begins at that time. So the literal `'now'` equals `now()`.
+    pub message_us: Option<u64>,
+    /// How many cursors of functions have got their names from the session.
+    pub unnamed_cursors: u64,
+    /// The queries whose executors are on the stack, the innermost last.
+    pub active_queries: Vec<Arc<CachedQuery>>,
+    /// The unpublished tables that these write.
+    pub fills: OpenFills,
+    /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
+    pub was_ended_by_procedure: bool,
+    /// How often the client's statement, with its functions and triggers, has called `nextval`.
+    pub nextval_calls: u64,
+    /// The catalog of the first query, if the transaction keeps that query's snapshot.
+    pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
+    /// Counts the requests of the running statement, for EXPLAIN ANALYZE.
+    pub round_trips: Option<kv::RoundTrips>,
+    /// The cumulative statistics, once the running statement has asked for them.
+    pub cumulative: Option<Arc<super::cumulative::Cumulative>>,
+    /// The release of row locks that the last abort has begun.
+    pub lock_release: Option<LockRelease>,
+}
+
+/// 25P02.
+pub(super) fn failed() -> SqlError {
+    SqlError::new(
+        SqlState::IN_FAILED_SQL_TRANSACTION,
+        "current transaction is aborted, commands ignored until end of transaction block",
+    )
+}
+
+impl Transaction {
+    pub(super) fn status(&self) -> TransactionStatus {
+        match &self.state {
+            State::Open(open) if open.explicit => TransactionStatus::InTransaction,
+            State::Failed { explicit: true, .. } => TransactionStatus::Failed,
+            _ => TransactionStatus::Idle,
+        }
+    }
+    pub(super) fn open(&mut self) -> Option<&mut Open> {
+        match &mut self.state {
+            State::Open(open) => Some(open),
+            _ => None,
+        }
+    }
+    pub(super) fn savepoint_count(&self) -> usize {
+        match &self.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => open.savepoints.len(),
+            _ => 0,
+        }
+    }
+    /// A statement may run at all.
+    pub(super) fn check(&self) -> SqlResult<()> {
+        match self.state {
+            State::Failed { .. } => Err(failed()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Session {
+    /// The catalog as this session's statements see it.
+    pub(super) fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.seen(match &self.transaction.state {
+            State::Open(open) => match &open.pending {
+                Some(pending) => Arc::clone(&pending.catalog),
+                None => self.catalog.of(self.backend.database.id),
+            },
+            _ => self.catalog.of(self.backend.database.id),
+        })
+    }
+
+    /// What the transaction has changed of the schema is now changed against the newest catalog.
+    pub(super) fn rebase(&mut self) {
+        let current = self.catalog.of(self.backend.database.id);
+        if let State::Open(open) = &mut self.transaction.state
+            && let Some(pending) = &mut open.pending
+            && pending.base_version != current.version
+        {
+            Arc::make_mut(pending).rebase(&current);
+            learned::learn(&pending.catalog);
+        }
+    }
+
+    /// Opens a transaction if none is open. 25P02 in a failed one.
+    pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut Open> {
+        self.transaction.check()?;
+        if matches!(self.transaction.state, State::Idle) {
+            let isolation = self.settings.typed.default_isolation;
+            let open = Open {
+                explicit,
+                txn: None,
+                unread: false,
+                now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
+                pending: None,
+                read_only: self.settings.typed.default_read_only,
+                past: None,
+                near: false,
+                isolation,
+                savepoints: Vec::new(),
+
+                staged: None,
+                settings: None,
+                deferred: Arc::default(),
+            };
+            self.transaction.state = State::Open(Box::new(open));
+        }
+        self.transaction.open().ok_or_else(failed)
+    }
+
+    /// The open transaction, begun now if need be, at the snapshot of the statement that asks for it.
+    pub(super) async fn txn(&mut self) -> SqlResult<Txn> {
+        let known = self.open(false)?.txn.is_some();
+        let begun = self.begun().await?;
+        let open = self.open(false)?;
+        let unread = std::mem::take(&mut open.unread);
+        Ok(match open.isolation {
+            _ if !known => begun,
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
+            // What it waited for, to lock tables, is part of what it sees.
+            Isolation::RepeatableRead | Isolation::Serializable if unread => {
+                open.txn.insert(begun.with_late_snapshot().await?).clone()
+            }
+            Isolation::RepeatableRead | Isolation::Serializable => begun,
+        })
+    }
+
+    /// Takes the transaction's one snapshot before its first query waits for a table, as PostgreSQL does. `None` if there is none to take.
+    pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
+        let open = self.open(false)?;
+        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
+            return Ok(None);
+        }
+        Ok(self.txn().await?.read_ts_taken())
+    }
+
+    /// The open transaction, begun now if need be, to lock by: its snapshot is taken when something is read.
+    pub(super) async fn begun(&mut self) -> SqlResult<Txn> {
+        let client = self.gateway.client().clone();
+        let open = self.open(false)?;
+        if let Some(txn) = &open.txn {
+            return Ok(txn.clone());
+        }
+        let txn = match open.isolation {
+            Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
+            Isolation::Serializable => client.begin_serializable().await?,
+        };
+        self.begin_with(&txn)?;
+        Ok(txn)
+    }
+
+    /// Makes a new `kv` transaction that of the open transaction.
+    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
+        let open = self.open(false)?;
+        (open.txn, open.unread) = (Some(txn.clone()), true);
+        self.transaction.fence.begins(txn.start_ts().0);
+        let open = self.open(false)?;
+        let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
+        self.backend.begins(txn.start_ts(), isolation, started_us);
+        self.backend.advisory.begins(txn);
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
+        self.open(false)
+    }
+
+    /// What a statement reads through, and the transaction that fills tables only this one knows.
+    pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
+        let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
+        if let Some(trips) = &self.transaction.round_trips {
+            reader = reader.counting(trips);
+        }
+        let open = self.open(false)?;
+        let unpublished: Arc<[u32]> = match &open.pending {
+            Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
+            _ => return Ok((reader, None)),
+        };
+        let filling = self.gateway.client().begin().await?;
+        Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
+    }
+
+    /// Commits what a statement wrote to tables only this transaction knows.
+    pub(super) async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
+        let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
+        let gateway = Arc::clone(&self.gateway);
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            let written =
+                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
+            for storage_id in Vec::from_iter(written) {
+                pending.fill(storage_id);
+                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
+            }
+        }
+        let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+        match Box::pin(filling.commit(options)).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// The error a client sees for one of kv's: 23505 names the key's table and values.
+    pub(super) fn explain(&self, error: kv::Error) -> SqlError {
+        if let kv::Error::AlreadyExists { key } = &error
+            && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
+            && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
+        {
+            return Target::new(Arc::clone(table)).duplicate_key(key);
+        }
+        error.into()
+    }
+
+    /// Commits the open transaction; without one nothing happens. Whatever the result, it has ended. After a lost answer it is 40003.
+    pub(super) async fn commit(&mut self) -> SqlResult<()> {
+        self.transaction.message_us = None;
+        let committed = if matches!(self.transaction.state, State::Open(_)) {
+            // The end of the transaction may bring back a role that sees more.
+            let catalog = self.snapshot();
+            match std::panic::AssertUnwindSafe(self.commit_said().boxed()).catch_unwind().await {
+                Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
+                Err(_) => {
+                    let message = "internal error during the commit: the transaction may or may not have happened";
+                    Err(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).fatal())
+                }
+            }
+        } else {
+            self.transaction.state = State::Idle;
+            Ok(())
+        };
+        self.backend.advisory.freed().await;
+        self.transaction.tables.left().await;
+        committed
+    }
+
+    /// Commits with what the transaction has to say to others.
+    async fn commit_said(&mut self) -> SqlResult<()> {
+        let mut ready = self.check_deferred("COMMIT", true).await;
+        if ready.is_ok() && self.has_temporary {
+            ready = self.run_commit_actions().boxed().await;
+        }
+        if let Err(error) = ready {
+            self.rollback();
+            return Err(error);
+        }
+        let (said, changes) = self.backend.pending.lock().take();
+        let count = said.len() as u64;
+        let mut last = 0;
+        if count > 0 {
+            let written = match self.txn().await {
+                Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
+                Err(error) => Err(error),
+            };
+            match written {
+                Ok(number) => last = number,
+                Err(error) => {
+                    self.rollback();
+                    return Err(error);
+                }
+            }
+        }
+        self.commit_open().await?;
+        let channels = Arc::clone(self.gateway.channels());
+        channels.apply(&self.backend, changes).await?;
+        if count > 0 {
+            channels.sent(last + 1 - count, last).await;
+        }
+        Ok(())
+    }
+
+    async fn commit_open(&mut self) -> SqlResult<()> {
+        let State::Open(open) = &mut self.transaction.state else {
+            self.transaction.state = State::Idle;
+            return Ok(());
+        };
+        let pending = open.pending.take().map(Arc::unwrap_or_clone);
+        let explicit = open.explicit;
+        let txn = match (&open.txn, &pending) {
+            (Some(txn), _) => Some(txn.clone()),
+            (None, Some(_)) => match self.gateway.client().begin().await {
+                Ok(txn) => Some(txn),
+                Err(error) => {
+                    self.abandon(pending, None);
+                    return Err(error.into());
+                }
+            },
+            (None, None) => None,
+        };
+        let Some(txn) = txn else {
+            self.end(true);
+            return Ok(());
+        };
+        // Others learn of what it has changed before they come to its tables.
+        let queues = self.transaction.tables.detach(&txn);
+        let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
+        match result {
+            Ok(version) => {
+                self.end(true);
+                let is_published = match (version, pending) {
+                    (Some(version), Some(pending)) => Box::pin(self.published(version, pending)).await,
+                    (None, Some(pending)) => {
+                        self.gateway.collect(pending.discarded);
+                        self.gateway.collect_indexes(pending.discarded_indexes);
+                        false
+                    }
+                    (_, None) => false,
+                };
+                match is_published {
+                    true => self.transaction.tables.end_published(queues),
+                    false => self.transaction.tables.end(queues),
+                }
+                Ok(())
+            }
+            Err(error) => {
+                // A lost answer may mean success: then the storage ids are in use.
+                let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                self.abandon(pending.filter(|_| !unknown), queues);
+                Err(error)
+            }
+        }
+    }
+
+    async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<Version>> {
+        // ROLLBACK TO may still be giving locks back.
+        self.transaction.tables.left().await;
+        // A transaction that fails before its commit still has its row locks.
+        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+        let mut version = None;
+        if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
+            let changes = pending.changes.stored(self.backend.database.id);
+            let (gateway, tables) = (&self.gateway, &self.transaction.tables);
+            let written = async {
+                if changes.roles.is_some() {
+                    store::check_no_restore(gateway.client()).await?;
+                }
+                gateway.write_catalog(txn, &changes, Some(tables.held())).await
+            };
+            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+        }
+        // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
+        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
+        let rests_on_rows =
+            pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
+        let floor = if explicit || rests_on_rows { Floor::Pd } else { Floor::StartTs };
+        let max_commit_ts =
+            (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
+        match txn.commit(CommitOptions { floor, max_commit_ts }).await {
+            Ok(_) => Ok(version),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// The schema has changed for this session; now for everybody. `false`: not every gateway has confirmed it.
+    async fn published(&mut self, version: Version, pending: Pending) -> bool {
+        let published = self.gateway.publish(version).await;
+        match &published {
+            Ok(()) => {
+                self.gateway.collect([pending.changes.garbage, pending.discarded].concat());
+                self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+                self.gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
+            }
+            Err(error) => self.notices.push(
+                SqlError::notice(
+                    Severity::Warning,
+                    SqlState::WARNING,
+                    "the schema change is committed, but not every node has confirmed it yet",
+                )
+                .with_detail(error.message.clone()),
+            ),
+        }
+        published.is_ok()
+    }
+
+    /// Rolls back what is open.
+    pub(super) fn rollback(&mut self) {
+        let (pending, queues) = match &mut self.transaction.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+                let queues = open.txn.as_ref().and_then(|txn| {
+                    let queues = self.transaction.tables.detach(txn);
+                    txn.rollback();
+                    queues
+                });
+                (open.pending.take().map(Arc::unwrap_or_clone), queues)
+            }
+            _ => (None, None),
+        };
+        self.abandon(pending, queues);
+    }
+
+    /// After an error: an explicit or multi-statement transaction has failed, one of a single statement is gone.
+    /// Within a function nothing happens yet, because the function may catch the error.
+    pub(super) fn fail(&mut self, single: bool) {
+        if !self.transaction.active_queries.is_empty() {
+            return;
+        }
+        let explicit = match &self.transaction.state {
+            State::Open(open) => open.explicit,
+            State::Failed { .. } | State::Idle => return,
+        };
+        match std::mem::replace(&mut self.transaction.state, State::Idle) {
+            State::Open(mut open) if !open.savepoints.is_empty() => {
+                self.unlock_since_savepoint(&mut open);
+                self.transaction.state = State::Failed { explicit, kept: Some(open) };
+                return;
+            }
+            state => self.transaction.state = state,
+        }
+        self.rollback();
+        if explicit || !single {
+            self.transaction.state = State::Failed { explicit, kept: None };
+        }
+    }
+
+    /// Waits, for a second at most, until the locks that an error has ended are free. Call it before the error is sent, so that
+    /// another session's NOWAIT or SKIP LOCKED does not meet them afterwards.
+    pub async fn await_lock_release(&mut self) {
+        let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
+        select(pin!(self.locks_released()), timeout).await;
+    }
+
+    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
+    pub(super) async fn locks_released(&mut self) {
+        if let Some(release) = self.transaction.lock_release.take() {
+            release.await;
+        }
+        self.backend.advisory.freed().await;
+        self.transaction.tables.left().await;
+    }
+
+    /// An error ends the innermost subtransaction at once, so its locks do not wait for ROLLBACK TO.
+    fn unlock_since_savepoint(&mut self, open: &mut Open) {
+        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
+        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
+        savepoint.unlocking = Some(unlocking.clone());
+        self.transaction.lock_release = Some(unlocking.clone());
+        self.gateway.config().spawn.spawn(unlocking.boxed());
+        self.backend.advisory.end_since(savepoint.advisory);
+        self.transaction.fence.end_since(used);
+        self.transaction.tables.end_since(locked);
+    }
+
+    fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
+        if let Some(pending) = pending {
+            // The transaction may have altered types.
+            learned::learn(&self.catalog.of(self.backend.database.id));
+            self.gateway.collect([pending.unpublished, pending.discarded].concat());
+            self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
+        }
+        if let State::Open(open) | State::Failed { kept: Some(open), .. } = &self.transaction.state {
+            self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
+        }
+        self.end(false);
+        self.transaction.tables.end(queues);
+    }
+
+    /// Leaves the transaction, which holds nothing in the stores any more.
+    pub(super) fn end(&mut self, committed: bool) {
+        let state = std::mem::replace(&mut self.transaction.state, State::Idle);
+        if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
+            let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
+            self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
+        }
+        if let State::Open(open) | State::Failed { kept: Some(open), .. } = state
+            && let Some(settings) = open.settings
+        {
+            let values = if committed { &settings.committed } else { &settings.rolled_back };
+            let changes = self.settings.restore(values);
+            self.changes.extend(changes);
+        }
+        (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
+        self.backend.sequences.set_lock_owner(None);
+        self.transaction.fence.end();
+        self.end_cursors(committed);
+        learned::end_transaction();
+        self.backend.ends();
+        self.backend.cancel.memory().reset();
+        self.backend.advisory.ends();
+        self.backend.advisory.end_since(0);
+        self.backend.pending.lock().take();
+    }
+
+    /// A setting is about to change; a transaction's end may change it back.
+    pub(super) fn before_setting(&mut self) {
+        if let State::Open(open) = &mut self.transaction.state
+            && open.settings.is_none()
+        {
+            let values = self.settings.values();
+            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
+        }
+    }
+
+    /// A setting has changed for more than the transaction.
+    pub(super) fn after_setting(&mut self, name: &str) {
+        if let State::Open(open) = &mut self.transaction.state
+            && let Some(settings) = &mut open.settings
+        {
+            settings.committed.take_over(name, &self.settings);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! What writes ask of their session: table locks, row ids, bulk loads, and the statements of foreign-key actions.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use catalog::{
+    Entered, Table,
+    error::{SqlError, SqlResult},
+    names,
+    table_locks::Mode,
+    types::{FormatSettings, values},
+};
+use executor::{
+    backend::WriteBackend,
+    execution::{CarriedKeys, WriteState},
+    plan_cache::CachedQuery,
+    trigger::TriggerQueue,
+};
+use pg::WriteKind;
+use table::{
+    constraint::{ConstraintState, foreign},
+    write::BulkWriter,
+};
+
+use super::{Session, host::SessionHost, query::QueryOptions};
+use crate::thread;
+
+/// So many INSERT statements of functions check their own keys. The error of a later one may lack its context.
+const UNBATCHED_INSERTS: u64 = 16;
+/// Statements of actions that a session keeps.
+const MAX_ACTIONS: usize = 64;
+
+thread_local! {
+    /// The analysed actions of this thread's session, the newest first.
+    static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
+}
+
+/// The INSERT statements of the functions that one statement calls.
+#[derive(Default)]
+pub(super) struct NestedInserts {
+    count: Cell<u64>,
+    /// The blocks with EXCEPTION that are open in these functions.
+    pub subtransactions: Cell<usize>,
+    keys: RefCell<CarriedKeys>,
+}
+
+impl SessionHost<'_> {
+    /// Whether a function's statement may leave its keys to [`SessionHost::verify_carried_keys`].
+    pub(super) fn may_carry_keys(&self, query: &CachedQuery) -> bool {
+        let NestedInserts { count, subtransactions, .. } = &self.inserts;
+        query.write_kind == Some(WriteKind::Insert)
+            && subtransactions.get() == 0
+            && count.replace(count.get() + 1) >= UNBATCHED_INSERTS
+    }
+
+    pub(super) fn carry_keys(&self, statement: &mut WriteState) -> SqlResult<()> {
+        self.inserts.keys.borrow_mut().take_from(statement, self)
+    }
+
+    /// 23505. Due before a function could catch that error, commit, or change the schema, and when the host ends.
+    pub(super) fn verify_carried_keys(&self) -> SqlResult<()> {
+        self.inserts.keys.borrow_mut().verify(self)
+    }
+}
+
+impl WriteBackend for SessionHost<'_> {
+    fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
+        let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
+        if !tables.is_empty() && session.enter_fence(tables, &session.snapshot(), false)? != Entered::Yes {
+            thread::block_on(Box::pin(session.lock_reached(tables, sql)))??;
+        }
+        session.links(sql)
+    }
+
+    fn settings(&self) -> FormatSettings {
+        self.session.borrow().timed_settings()
+    }
+
+    fn next_row_id(&self) -> SqlResult<i64> {
+        let session = self.session.borrow();
+        let ids = session.gateway.row_ids();
+        ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)
+    }
+
+    fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
+        let mut session = self.session.borrow_mut();
+        let depth = session.settings.frames();
+        session.enter_frame(&[], Some(statement.owner))?;
+        let query = session.locked_action(&statement)?;
+        let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
+        let options = QueryOptions { scope: self.scope.call.clone(), ..QueryOptions::default() };
+        let mut running = session.start_query(&query, parameters.collect::<SqlResult<_>>()?, options)?;
+        running.executor.state.writes.queue = queue.take();
+        session.fetch_rows(&mut running, |_, _| Ok(true))?;
+        *queue = running.executor.state.writes.queue.take();
+        session.finish_query(&mut running)?;
+        session.leave_frames(depth);
+        Ok(())
+    }
+
+    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
+        let mut session = self.session.borrow_mut();
+        // The statements around this one read at a snapshot that is older than the load.
+        if session.transaction.active_queries.len() > 1 {
+            return Ok(None);
+        }
+        self.guard.block_on(Box::pin(session.begin_load(table, may_stage)))?
+    }
+
+    fn end_load(&self, writer: BulkWriter) -> SqlResult<()> {
+        self.guard.block_on(Box::pin(self.session.borrow_mut().end_load(writer)))?
+    }
+}
+
+impl Session {
+    /// The analysed statement of an action, with its table locked.
+    fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Arc<CachedQuery>> {
+        let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
+        let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
+        loop {
+            if let Some(known) = ACTIONS.with_borrow(|actions| actions.iter().find(|known| is_it(known)).cloned())
+                && self.lock_query(&known)?
+            {
+                return Ok(known);
+            }
+            let catalog = self.snapshot();
+            // It runs as the table's owner, so the caller's search path must not choose its operators. Without a user it needs no
+            // privilege and passes all policies.
+            let own_types =
+                types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
+            let schemas =
+                own_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
+            let facts = pg::Facts { user: pg::User::default(), schemas, ..self.facts() };
+            let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
+            let statement = pg::Statement::new(&parsed, names::of(&action.text, &catalog)?, &types, false, &facts)?;
+            let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
+            ACTIONS.with_borrow_mut(|actions| {
+                actions.retain(|known| !is_it(known));
+                actions.truncate(MAX_ACTIONS - 1);
+                actions.insert(0, Arc::clone(&query));
+            });
+            if self.lock_query(&query)? {
+                return Ok(query);
+            }
+        }
+    }
+}

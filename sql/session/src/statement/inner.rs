@@ -1,0 +1,134 @@
+//! EXPLAIN and PREPARE, which are about another statement. PURE.
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::PgType,
+};
+use pg::{Inner, copy::SaidOption};
+use planner::explain::{Format, Options};
+
+use super::{Command, copy, parse_one};
+
+/// A statement in another one.
+#[derive(Clone, Debug)]
+pub struct InnerStatement {
+    /// Its text.
+    pub sql: String,
+    /// How many characters stand before that.
+    pub at: u32,
+    /// What it says.
+    pub command: Command,
+}
+
+/// EXPLAIN.
+#[derive(Clone, Debug)]
+pub struct ExplainStatement {
+    /// What is explained.
+    pub inner: InnerStatement,
+    /// How.
+    pub options: Options,
+}
+
+impl ExplainStatement {
+    /// The type of the result's column.
+    pub fn result_type(&self) -> PgType {
+        match self.options.format {
+            Format::Json => PgType::Json,
+            Format::Xml => PgType::Other(pg::oid::XML),
+            Format::Text | Format::Yaml => PgType::Text,
+        }
+    }
+}
+
+/// PREPARE.
+#[derive(Clone, Debug)]
+pub struct PrepareStatement {
+    /// The name that EXECUTE says.
+    pub name: String,
+    /// The declared types of its parameters, as source text.
+    pub types: Vec<String>,
+    /// What is prepared.
+    pub inner: InnerStatement,
+}
+
+impl InnerStatement {
+    fn parse(inner: Inner) -> SqlResult<Self> {
+        let at = inner.at as u32;
+        let command = parse_one(&inner.text).map_err(|error| error.shifted(at))?;
+        Ok(InnerStatement { sql: inner.text, at, command })
+    }
+}
+
+/// Parses an EXPLAIN.
+pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
+    let explain = pg::Explain::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    let last = |name: &str| explain.options.iter().rfind(|option| option.name == name);
+    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean);
+    let analyze = is_on("analyze", false)?;
+    explain.options.iter().try_for_each(|option| check_option(option, analyze))?;
+    let options = Options {
+        analyze,
+        verbose: is_on("verbose", false)?,
+        costs: is_on("costs", true)?,
+        timing: is_on("timing", analyze)?,
+        summary: is_on("summary", analyze)?,
+        format: last("format").map_or(Ok(Format::Text), format)?,
+    };
+    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options })
+}
+
+fn format(option: &SaidOption) -> SqlResult<Format> {
+    match &*copy::word(option)? {
+        "text" => Ok(Format::Text),
+        "json" => Ok(Format::Json),
+        "yaml" => Ok(Format::Yaml),
+        "xml" => Ok(Format::Xml),
+        other => {
+            let message = format!("unrecognized value for EXPLAIN option \"format\": \"{other}\"");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+    }
+}
+
+/// SETTINGS, BUFFERS and WAL are accepted and add nothing.
+fn check_option(option: &SaidOption, analyze: bool) -> SqlResult<()> {
+    match option.name.as_str() {
+        "wal" | "timing" if copy::boolean(option)? && !analyze => {
+            let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" => {
+            copy::boolean(option).map(drop)
+        }
+        "format" => format(option).map(drop),
+        other => Err(SqlError::syntax(format!("unrecognized EXPLAIN option \"{other}\""))),
+    }
+}
+
+/// Parses a PREPARE.
+pub fn prepare(sql: &str) -> SqlResult<PrepareStatement> {
+    let prepare = pg::Prepare::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    Ok(PrepareStatement { name: prepare.name, types: prepare.types, inner: InnerStatement::parse(prepare.statement)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_options_are_named() {
+        let refusal = |options: &str| explain(&format!("explain ({options}) select 1")).unwrap_err().message.clone();
+        assert!(explain("explain (costs off, verbose, format text) select 1").is_ok());
+
+        assert_eq!(refusal("format html"), "unrecognized value for EXPLAIN option \"format\": \"html\"");
+        assert_eq!(refusal("timing"), "EXPLAIN option TIMING requires ANALYZE");
+        assert_eq!(refusal("colour"), "unrecognized EXPLAIN option \"colour\"");
+        assert_eq!(refusal("costs maybe"), "costs requires a Boolean value");
+    }
+
+    #[test]
+    fn errors_stand_where_the_whole_statement_has_them() {
+        assert_eq!(explain("explain select 1 +").unwrap_err().position, Some(19));
+        assert_eq!(prepare("prepare p (int, int[]) as select $1").unwrap().types, ["int", "int[]"]);
+    }
+}

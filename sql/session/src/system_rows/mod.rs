@@ -1,0 +1,51 @@
+//! The rows of a system table for a statement: from the catalog snapshot, from statistics, or from the cluster.
+
+mod statistics;
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult},
+    system::{self, PG_CATALOG, cluster::View, table::SystemTable},
+    types::PgType,
+};
+use pg::Value;
+use planner::plan::{SystemRelation, SystemScan};
+
+use crate::{cluster, sequence::Sequences};
+
+/// All rows of the relation that a scan reads. 0A000 for a table that FlareDB does not fill yet.
+pub async fn of_scan(
+    scan: &SystemScan,
+    snapshot: &Arc<CatalogSnapshot>,
+    sequences: &Sequences,
+    txn: &kv::Txn,
+) -> SqlResult<Arc<SystemTable>> {
+    let (schema, name) = match &scan.relation {
+        SystemRelation::Table { schema, name, .. } => (schema.as_str(), name.as_str()),
+        SystemRelation::Sequence(sequence) => {
+            let value = sequences.value(txn, sequence).await?;
+            let mut row = SystemTable::new(&[
+                ("last_value", PgType::Int8),
+                ("log_cnt", PgType::Int8),
+                ("is_called", PgType::Bool),
+            ]);
+            row.extend(vec![vec![Value::Int8(value.last), Value::Int8(0), Value::Bool(value.called)]]);
+            return Ok(Arc::new(row));
+        }
+    };
+    if let Some(view) = View::named(schema, name) {
+        return Ok(Arc::new(cluster::fetch(view, txn.client(), snapshot).await?));
+    }
+    if (schema, name) == (PG_CATALOG, "pg_stats") {
+        return statistics::pg_stats(snapshot, txn.client()).await.map(Arc::new);
+    }
+    let table = system::table(snapshot, schema, name)?;
+    let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+    if name == "pg_class" && scan.columns.iter().any(|(_, column)| matches!(column.as_str(), "reltuples" | "relpages"))
+    {
+        return statistics::with_sizes(&table, snapshot, txn.client()).await.map(Arc::new);
+    }
+    Ok(table)
+}

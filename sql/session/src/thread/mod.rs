@@ -1,0 +1,180 @@
+//! The session's thread: the driver that lets the synchronous executor wait for the asynchronous `kv`.
+//!
+//! ```text
+//!   task     polls the connection's future ── enter() ──┐                       ┌─► polls it again
+//!   thread                                              └─► polls it; block_on ─┘ idle, or only key plans for long
+//! ```
+//!
+//! The whole future moves, so consecutive statements pay for no change of thread. A thread serves one session, and belongs to no
+//! pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, task and thread run in lockstep.
+
+mod admission;
+mod waiter;
+mod worker;
+
+use std::{
+    cell::Cell,
+    future::poll_fn,
+    panic::{AssertUnwindSafe, resume_unwind},
+    task::Poll,
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::{FutureExt, channel::oneshot};
+
+pub use admission::end_slice;
+pub(crate) use admission::{is_slice_over, next_slice};
+pub use waiter::is_dedicated;
+pub(crate) use waiter::{block_on, is_abandoned, note_ready_for_query};
+use worker::Worker;
+
+/// What a future and the task that polls it tell each other about a thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Offer {
+    /// No [`SessionThread`] polls the future.
+    Absent,
+    Open,
+    Accepted,
+    /// The system has refused a new thread.
+    Failed,
+}
+
+thread_local! {
+    static OFFER: Cell<Offer> = const { Cell::new(Offer::Absent) };
+}
+
+/// Polls the futures of one session, and starts a thread for them when they need one.
+#[derive(Default)]
+pub struct SessionThread {
+    on_start: Option<fn()>,
+    worker: Option<Worker>,
+}
+
+impl SessionThread {
+    /// Each new thread calls `on_start` first.
+    pub fn new(on_start: fn()) -> Self {
+        SessionThread { on_start: Some(on_start), worker: None }
+    }
+
+    /// Runs a future that uses a [`crate::Session`]. Dropping the call fails the waits of the future, and then drops it.
+    pub fn run<T: Send + 'static>(
+        &mut self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> {
+        let (sender, output) = oneshot::channel();
+        let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
+        async move {
+            let (mut offer, mut ended_threads) = (Offer::Open, 0_u32);
+            loop {
+                let needs_thread = poll_fn(|context| {
+                    let outer = OFFER.replace(std::mem::replace(&mut offer, Offer::Open));
+                    match (job.poll_unpin(context), OFFER.replace(outer)) {
+                        (Poll::Pending, Offer::Accepted) => Poll::Ready(true),
+                        (polled, _) => polled.map(|()| false),
+                    }
+                });
+                if !needs_thread.await {
+                    break;
+                }
+                let Some(worker) = self.worker.take().or_else(|| Worker::start(self.on_start, ended_threads)) else {
+                    offer = Offer::Failed;
+                    continue;
+                };
+                let Some(returned) = worker.run(job).await else {
+                    self.worker = Some(worker);
+                    break;
+                };
+                (job, ended_threads) = (returned, ended_threads.saturating_add(1));
+            }
+            output.await.expect("a finished job has sent its output").unwrap_or_else(|panic| resume_unwind(panic))
+        }
+    }
+}
+
+/// Runs a future that makes and ends a session.
+pub(crate) async fn drive<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+    SessionThread::default().run(future).await
+}
+
+/// Moves the caller to the session's thread, where it stays at least until ReadyForQuery. 53000 when no thread can be started.
+pub(crate) fn enter() -> impl Future<Output = SqlResult<()>> {
+    poll_fn(|context| match OFFER.get() {
+        _ if waiter::retain_thread() => Poll::Ready(Ok(())),
+        Offer::Absent => Poll::Ready(Err(SqlError::internal("a session runs outside of a SessionThread"))),
+        Offer::Failed => Poll::Ready(Err(SqlError::new(SqlState("53000"), "could not start a thread for the session"))),
+        Offer::Open | Offer::Accepted => {
+            OFFER.set(Offer::Accepted);
+            // Some combinators poll only the futures that were woken.
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+}
+
+/// Completes when the other tasks that are ready have been polled.
+pub(crate) async fn yield_now() {
+    let mut polled = false;
+    poll_fn(|context| match std::mem::replace(&mut polled, true) {
+        true => Poll::Ready(()),
+        false => {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread::current;
+
+    use super::*;
+
+    /// The outer future is woken while an inner wait has the thread.
+    async fn nested_waits() {
+        let (sender, receiver) = oneshot::channel();
+        enter().await.unwrap();
+        let inner = async {
+            sender.send(()).unwrap();
+            block_on(async { block_on(yield_now()) }).unwrap().unwrap();
+        };
+        futures::future::join(receiver, inner).await.0.unwrap();
+    }
+
+    #[test]
+    fn waits_nest_in_lockstep() {
+        futures::executor::block_on(drive(nested_waits()));
+    }
+
+    #[tokio::test]
+    async fn waits_nest_on_a_runtime() {
+        drive(nested_waits()).await;
+    }
+
+    #[tokio::test]
+    async fn a_session_that_no_longer_needs_its_thread_returns_to_its_task() {
+        let task = current().id();
+        drive(async move {
+            assert_eq!(current().id(), task);
+            enter().await.unwrap();
+            while is_dedicated() {
+                assert_ne!(current().id(), task);
+                note_ready_for_query();
+                yield_now().await;
+            }
+            assert_eq!(current().id(), task);
+        })
+        .await;
+    }
+
+    #[test]
+    fn a_dropped_call_ends_its_thread_before_the_drop_returns() {
+        let (sender, mut receiver) = oneshot::channel();
+        let call = drive(async move {
+            enter().await.unwrap();
+            sender.send(block_on(std::future::pending::<()>()).is_err()).unwrap();
+        });
+        assert!(call.now_or_never().is_none());
+        assert_eq!(receiver.try_recv(), Ok(Some(true)));
+    }
+}

@@ -1,0 +1,190 @@
+//! How the session's thread waits: for a future, and in lockstep for its turn.
+
+use std::{
+    cell::{Cell, OnceCell},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
+};
+
+use catalog::error::{SqlError, SqlResult};
+use futures::{future::BoxFuture, task::AtomicWaker};
+use parking_lot::{Condvar, Mutex};
+
+use super::admission::end_slice;
+
+/// After so many ReadyForQuery messages without a use of the thread the session is a task again: many tasks cost less than many
+/// threads. A new thread has to compile the session's functions again, so the number is large.
+const MAX_UNUSED_ROUNDS: u32 = 1000;
+/// An idle session gives up its first thread after this time: a stack and the allocator's caches take some 100 KiB.
+const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
+/// The time doubles with each further thread of the session, so many times at most.
+const MAX_DOUBLINGS: u32 = 6;
+/// The time for a thread that holds compiled functions.
+const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
+
+/// A future with its output sent elsewhere.
+pub(super) type Job = BoxFuture<'static, ()>;
+
+thread_local! {
+    /// Set on the thread of a session.
+    static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
+    /// ReadyForQuery messages since the session last needed this thread.
+    static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Where a job is.
+#[derive(Default)]
+pub(super) enum Stage {
+    #[default]
+    Idle,
+    Submitted(Job),
+    Running,
+    /// In lockstep: the thread stands still until the task is polled.
+    Suspended,
+    /// The thread is done with the job. An unfinished job goes back to the task.
+    Ended(Option<Job>),
+}
+
+/// What a task and its thread share. It is also the waker of all futures on the thread.
+#[derive(Default)]
+pub(super) struct Waiter {
+    /// The task blocks while the thread runs, so that a seed of the simulator replays.
+    pub is_lockstep: bool,
+    /// How many threads the session has had before this one.
+    pub predecessors: u32,
+    pub stage: Mutex<Stage>,
+    pub changed: Condvar,
+    pub task: AtomicWaker,
+    /// The task is gone.
+    pub is_abandoned: AtomicBool,
+    /// A count and no flag, because an inner wait must not consume the wake-up of an outer one.
+    pub wakeups: AtomicU64,
+}
+
+impl Wake for Waiter {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.wakeups.fetch_add(1, SeqCst);
+        if self.is_lockstep { self.task.wake() } else { self.notify() }
+    }
+}
+
+impl Waiter {
+    /// Has the thread look at the atomic fields again.
+    pub fn notify(&self) {
+        // The thread holds the lock from its look until it waits.
+        drop(self.stage.lock());
+        self.changed.notify_all();
+    }
+
+    /// The life of the thread.
+    pub fn serve(self: &Arc<Self>) {
+        CURRENT.with(|current| {
+            let (_, waker) = current.get_or_init(|| (Arc::clone(self), Waker::from(Arc::clone(self))));
+            while let Some(job) = self.next_job() {
+                let unfinished = self.run_job(job, waker).filter(|_| !self.is_abandoned.load(SeqCst));
+                end_slice();
+                *self.stage.lock() = Stage::Ended(unfinished);
+                if self.is_lockstep { self.notify() } else { self.task.wake() }
+            }
+        });
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        let mut stage = self.stage.lock();
+        self.changed
+            .wait_while(&mut stage, |stage| !matches!(stage, Stage::Submitted(_)) && !self.is_abandoned.load(SeqCst));
+        if let Stage::Submitted(job) = std::mem::replace(&mut *stage, Stage::Running) { Some(job) } else { None }
+    }
+
+    /// Returns a job that no longer needs the thread.
+    fn run_job(&self, mut job: Job, waker: &Waker) -> Option<Job> {
+        while !self.is_abandoned.load(SeqCst) {
+            let wakeups = self.wakeups.load(SeqCst);
+            if job.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+                return None;
+            }
+            let unused = UNUSED_ROUNDS.get();
+            if unused >= MAX_UNUSED_ROUNDS || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
+                break;
+            }
+        }
+        Some(job)
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        match pg::user_function_calls() {
+            0 => FIRST_IDLE_TIMEOUT * (1 << self.predecessors.min(MAX_DOUBLINGS)),
+            _ => IDLE_TIMEOUT_WITH_FUNCTIONS,
+        }
+    }
+
+    /// Blocks until there have been more than `wakeups` wake-ups. `false` after the timeout.
+    fn park(&self, wakeups: u64, timeout: Option<Duration>) -> bool {
+        end_slice();
+        let is_woken = || self.wakeups.load(SeqCst) != wakeups;
+        if self.is_lockstep && is_woken() {
+            self.task.wake();
+        }
+        let mut stage = self.stage.lock();
+        if self.is_lockstep {
+            *stage = Stage::Suspended;
+            self.changed.notify_all();
+        }
+        let waits = |stage: &mut Stage| {
+            !self.is_abandoned.load(SeqCst)
+                && if self.is_lockstep { matches!(stage, Stage::Suspended) } else { !is_woken() }
+        };
+        if let Some(timeout) = timeout.filter(|_| !self.is_lockstep) {
+            return !self.changed.wait_while_for(&mut stage, waits, timeout).timed_out();
+        }
+        self.changed.wait_while(&mut stage, waits);
+        true
+    }
+}
+
+/// Polls a future to its end, and parks the session's thread while it is pending. 57P01 once the session's task is gone.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
+    let mut future = pin!(future);
+    CURRENT.with(|current| {
+        let (waiter, waker) =
+            current.get().ok_or_else(|| SqlError::internal("a wait outside of the session's thread"))?;
+        while !waiter.is_abandoned.load(SeqCst) {
+            let wakeups = waiter.wakeups.load(SeqCst);
+            if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {
+                return Ok(output);
+            }
+            waiter.park(wakeups, None);
+        }
+        Err(SqlError::terminated())
+    })
+}
+
+/// Whether the caller runs on a session's thread whose task is gone.
+pub(crate) fn is_abandoned() -> bool {
+    CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
+}
+
+/// Whether the caller runs on a thread that its session is going to keep. It holds up nobody else when it blocks there.
+pub fn is_dedicated() -> bool {
+    CURRENT.with(|current| current.get().is_some()) && UNUSED_ROUNDS.get() < MAX_UNUSED_ROUNDS
+}
+
+/// Keeps the session on its thread until the next ReadyForQuery. `false` on another thread.
+pub(super) fn retain_thread() -> bool {
+    UNUSED_ROUNDS.set(0);
+    is_dedicated()
+}
+
+/// No statement runs, so the session may leave its thread.
+pub(crate) fn note_ready_for_query() {
+    UNUSED_ROUNDS.set(UNUSED_ROUNDS.get().saturating_add(1));
+}

@@ -1,0 +1,68 @@
+//! The session's thread as its task holds it.
+
+use std::{
+    future::poll_fn,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    task::Poll,
+    thread::{Builder, JoinHandle},
+};
+
+use tokio::runtime::Handle;
+
+use super::waiter::{Job, Stage, Waiter};
+use crate::statement::parse::THREAD_STACK_BYTES;
+
+/// A running thread, which ends when this is dropped.
+pub(super) struct Worker {
+    waiter: Arc<Waiter>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Worker {
+    /// `None` when the system refuses a thread.
+    pub fn start(on_start: Option<fn()>, predecessors: u32) -> Option<Self> {
+        let runtime = Handle::try_current().ok();
+        let waiter = Arc::new(Waiter { is_lockstep: runtime.is_none(), predecessors, ..Waiter::default() });
+        let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
+        let thread = Builder::new()
+            .name("session".to_owned())
+            .stack_size(THREAD_STACK_BYTES + pg::CALL_STACK_BYTES)
+            .spawn(move || {
+                let _runtime = runtime.as_ref().map(Handle::enter);
+                on_start.into_iter().for_each(|on_start| on_start());
+                tracing::dispatcher::with_default(&subscriber, || shared.serve());
+            });
+        let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
+        Some(Worker { waiter, thread: Some(thread.ok()?) })
+    }
+
+    /// Has the thread poll a job. Returns the job if the thread gives it back unfinished.
+    pub async fn run(&self, job: Job) -> Option<Job> {
+        let (waiter, mut job) = (&self.waiter, Some(job));
+        poll_fn(|context| {
+            waiter.task.register(context.waker());
+            let mut stage = waiter.stage.lock();
+            let resumed = matches!(*stage, Stage::Suspended).then_some(Stage::Running);
+            if let Some(next) = job.take().map(Stage::Submitted).or(resumed) {
+                *stage = next;
+                waiter.changed.notify_all();
+            }
+            if waiter.is_lockstep {
+                waiter.changed.wait_while(&mut stage, |stage| matches!(stage, Stage::Submitted(_) | Stage::Running));
+            }
+            if let Stage::Ended(job) = &mut *stage { Poll::Ready(job.take()) } else { Poll::Pending }
+        })
+        .await
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.waiter.is_abandoned.store(true, SeqCst);
+        self.waiter.notify();
+        // Nothing of a crashed node may happen later in a simulation.
+        if let Some(thread) = self.thread.take().filter(|_| self.waiter.is_lockstep) {
+            drop(thread.join());
+        }
+    }
+}

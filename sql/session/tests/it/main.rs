@@ -1,0 +1,17 @@
+//! What a gateway does over a local kv layer: one binary, since each is linked with the whole query engine.
+
+mod as_of;
+mod extended;
+mod foreign_keys;
+mod functions;
+mod indexes;
+mod integrity;
+mod paths;
+mod plan_cache;
+mod plans;
+mod scans;
+mod session;
+mod spill;
+mod support;
+mod upgrade;
+mod write_paths;

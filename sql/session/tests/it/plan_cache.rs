@@ -1,0 +1,85 @@
+//! Known statements are not planned again. `tests/psql/plan_cache.sql` checks that their answers stay right.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use session::{Gateway, LocalSession};
+
+use super::support::{connect, gateway, local, rows};
+
+const SETUP: &str = "
+    CREATE TABLE owner (id int PRIMARY KEY, name text UNIQUE, doc jsonb);
+    CREATE TABLE pet (id int PRIMARY KEY, owner int REFERENCES owner);
+    CREATE INDEX ON pet (owner);
+    INSERT INTO owner SELECT g, 'n' || g FROM generate_series(1, 40) g;
+    INSERT INTO pet SELECT g, g FROM generate_series(1, 40) g;
+    CREATE FUNCTION name_of(k int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT name FROM owner WHERE id = k); END $$";
+
+/// Each gives the name of the owner whose id stands for `#`.
+const STATEMENTS: [&str; 8] = [
+    "SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE pet.id = #",
+    "SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE owner.id = # ORDER BY 1 LIMIT 5",
+    "SELECT lower(name) FROM owner WHERE name = 'n#'",
+    "SELECT name_of(#)",
+    "WITH RECURSIVE up AS (SELECT * FROM owner WHERE id = # UNION ALL SELECT o.* FROM owner o JOIN up ON o.id = -up.id) SELECT name FROM up",
+    "UPDATE owner SET doc = jsonb_build_array(pet.id) FROM pet WHERE owner.id = pet.owner AND pet.id = # RETURNING name",
+    "INSERT INTO owner VALUES (#, 'x', '[#]') ON CONFLICT (id) DO UPDATE SET doc = excluded.doc RETURNING name",
+    "WITH gone AS (DELETE FROM pet WHERE id = # RETURNING owner) SELECT name FROM gone JOIN owner ON id = gone.owner",
+];
+
+async fn start() -> (Arc<Gateway>, LocalSession) {
+    let gateway = gateway(&local()).await;
+    let mut session = connect(&gateway);
+    rows(&mut session, SETUP).await.expect("the schema is made");
+    (gateway, session)
+}
+
+/// How often the planner runs for a statement with these ids.
+async fn plans(gateway: &Gateway, session: &mut LocalSession, statement: &str, ids: std::ops::Range<u32>) -> u64 {
+    let before = gateway.planner_runs();
+    for id in ids {
+        assert_eq!(
+            rows(session, &statement.replace('#', &id.to_string())).await.expect(statement),
+            [[format!("n{id}")]]
+        );
+    }
+    gateway.planner_runs() - before
+}
+
+#[tokio::test]
+async fn statements_that_differ_in_their_literals_share_a_plan() {
+    let (gateway, mut session) = start().await;
+    for statement in STATEMENTS {
+        plans(&gateway, &mut session, statement, 1..10).await;
+        assert_eq!(plans(&gateway, &mut session, statement, 10..15).await, 0, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_change_of_what_a_plan_uses_invalidates_it() {
+    let (gateway, mut session) = start().await;
+    plans(&gateway, &mut session, STATEMENTS[0], 1..10).await;
+    let mut other = connect(&gateway);
+    assert_eq!(plans(&gateway, &mut other, STATEMENTS[0], 10..12).await, 0, "sessions share plans");
+    rows(&mut other, "CREATE TEMP TABLE scratch (a int); CREATE TABLE t (a int); CREATE VIEW v AS TABLE t")
+        .await
+        .unwrap();
+    assert_eq!(plans(&gateway, &mut session, STATEMENTS[0], 12..14).await, 0);
+    rows(&mut other, "ALTER TABLE pet ADD age int").await.unwrap();
+    assert_ne!(plans(&gateway, &mut session, STATEMENTS[0], 14..16).await, 0);
+}
+
+#[tokio::test]
+async fn an_unnamed_statement_is_not_planned_at_each_parse() {
+    let (gateway, mut session) = start().await;
+    let mut runs = Vec::new();
+    for id in 1..15 {
+        session.parse("", &STATEMENTS[0].replace('#', "$1"), &[]).await.unwrap();
+        session.bind("", "", &[], vec![Some(Bytes::from(id.to_string()))], &[]).await.unwrap();
+        session.execute("", 0, true).await.unwrap();
+        while session.next().await.unwrap().is_some() {}
+        session.sync().await.unwrap();
+        runs.push(gateway.planner_runs());
+    }
+    assert_eq!(runs.last(), runs.get(8));
+}

@@ -1,0 +1,93 @@
+//! Statements read few rows of a large table, by generic plans as by custom ones. `tests/psql/scans.sql` and `index_bounds.sql`
+//! check that they are the right rows.
+
+use session::LocalSession;
+
+use super::support::{connect, gateway, local, rows};
+
+const SETUP: &str = "
+    CREATE TABLE job (id int PRIMARY KEY, owner int, parent int, ready bool, at date, name text, cost numeric);
+    INSERT INTO job SELECT n, n % 200, n / 2, n % 3 = 0, date '2020-01-01' + n, 'Job' || n, n / 7.0 FROM generate_series(1, 2000) n;
+    CREATE INDEX ON job (owner);
+    CREATE INDEX ON job (at DESC) WHERE ready;
+    CREATE INDEX ON job (parent DESC, at) WHERE NOT ready;
+    CREATE INDEX ON job (lower(name));
+    CREATE INDEX ON job (cost);
+    CREATE VIEW owned AS SELECT j.id, p.owner FROM job j LEFT JOIN job p ON p.id = j.parent";
+
+/// Each statement with the most rows that it may read when `$1` is 7.
+const STATEMENTS: [(&str, u32); 20] = [
+    ("SELECT abs(id) FROM job WHERE id = $1 AND at IS NOT NULL", 1),
+    ("SELECT abs(id) FROM job WHERE owner = $1 AND parent > 0", 10),
+    ("SELECT abs(id) FROM job WHERE id > 2000 - $1", 7),
+    ("SELECT abs(id) FROM job ORDER BY id DESC LIMIT $1", 7),
+    ("SELECT abs(id) FROM job WHERE ready ORDER BY at LIMIT $1", 7),
+    ("SELECT abs(id) FROM job WHERE NOT ready ORDER BY parent DESC, at LIMIT $1", 7),
+    ("SELECT abs(id) FROM job WHERE cost > $1 ORDER BY cost LIMIT 3", 3),
+    ("SELECT abs(id) FROM job ORDER BY lower(name) LIMIT $1", 40),
+    ("SELECT abs(id) FROM job WHERE lower(name) LIKE 'job7' || $1 || '%'", 11),
+    ("SELECT abs(id) FROM job WHERE (owner, id) > ($1, 1000) ORDER BY owner, id LIMIT 3", 3),
+    ("SELECT abs(id) FROM job WHERE owner = $1 OR id = $1 + 1", 11),
+    ("SELECT max(owner) FROM job", 1),
+    ("SELECT 1 WHERE EXISTS (SELECT FROM job WHERE ready)", 3),
+    ("SELECT * FROM owned WHERE id = $1", 2),
+    ("SELECT * FROM owned ORDER BY id LIMIT $1", 14),
+    ("SELECT name FROM job JOIN unnest(ARRAY[1, $1]) n ON id = n", 2),
+    ("SELECT name FROM job WHERE id IN (SELECT parent FROM job WHERE owner = $1)", 20),
+    ("MERGE INTO job USING (VALUES ($1)) v (id) ON job.id = v.id WHEN MATCHED THEN UPDATE SET ready = true", 1),
+    ("UPDATE job SET owner = $1 + 1 WHERE id = (SELECT id FROM job WHERE ready ORDER BY at LIMIT 1)", 2),
+    ("WITH RECURSIVE up AS (SELECT 1990 + $1 AS id UNION SELECT parent FROM job JOIN up USING (id)) TABLE up", 12),
+];
+
+/// The rows that the scans of `job` have given or rejected, by the lines of EXPLAIN ANALYZE.
+fn rows_read(plan: &[String]) -> u32 {
+    let number = |line: &str, label: &str| line.split_once(label)?.1.split([' ', ')']).next()?.parse::<u32>().ok();
+    let (mut read, mut loops) = (0, 0);
+    for line in plan {
+        if let Some(runs) = number(line, " loops=") {
+            loops = if line.contains("Scan") && line.contains(" on job") { runs } else { 0 };
+        }
+        read += loops * number(line, " rows=").or_else(|| number(line, "Removed by Filter: ")).unwrap_or(0);
+    }
+    read
+}
+
+async fn check_statements(session: &mut LocalSession) {
+    for (statement, most) in STATEMENTS {
+        rows(session, &format!("DEALLOCATE ALL; PREPARE s (int) AS {statement}")).await.expect(statement);
+        for mode in ["force_custom_plan", "force_generic_plan"] {
+            rows(session, &format!("SET plan_cache_mode = {mode}")).await.expect(mode);
+            let plan = rows(session, "EXPLAIN (ANALYZE, COSTS OFF) EXECUTE s (7)").await.expect(statement).concat();
+            assert!((1..=most).contains(&rows_read(&plan)), "{mode}, {statement}: {plan:#?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_read_few_rows() {
+    let local = local();
+    let mut session = connect(&gateway(&local).await);
+    for step in [SETUP, "ANALYZE job"] {
+        rows(&mut session, step).await.expect(step);
+        check_statements(&mut session).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
+    let local = local();
+    let mut session = connect(&gateway(&local).await);
+    for step in [SETUP, "ANALYZE job"] {
+        rows(&mut session, step).await.expect(step);
+    }
+    for (condition, value, is_adopted) in
+        [("cost > $1", "285", true), ("ready = $1 ORDER BY id LIMIT 1", "true", false)]
+    {
+        let prepare = format!("DEALLOCATE ALL; PREPARE s AS SELECT upper(name) FROM job WHERE {condition}");
+        rows(&mut session, &prepare).await.expect(condition);
+        // Statistics that expire meanwhile start the count again.
+        let plans =
+            rows(&mut session, &format!("EXPLAIN EXECUTE s ({value});").repeat(12)).await.expect(condition).concat();
+        assert_eq!(plans.iter().any(|line| line.contains("$1")), is_adopted, "{plans:#?}");
+    }
+}

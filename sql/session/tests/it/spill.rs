@@ -1,0 +1,65 @@
+//! Statements that need more memory than queries may hold go on with files, up to the limit of the disk.
+
+use session::{Gateway, GatewayConfig, SqlState};
+use table::spill::SpillSpace;
+
+use super::support::{config, connect, local, rows, start};
+
+/// Memory of all queries: a part of what each statement below holds.
+const MEMORY_BYTES: usize = 1 << 20;
+const DISK_BYTES: u64 = 60 << 20;
+
+/// About 5 MB.
+const WIDE: &str = "CREATE VIEW wide AS SELECT g, lpad((g % 10000)::text, 250) AS t FROM generate_series(1, 20000) g";
+
+/// Each with its first value.
+const STATEMENTS: &[(&str, &str)] = &[
+    ("SELECT g::text FROM wide ORDER BY t, wide.g OFFSET 19999", "19999"),
+    ("SELECT count(*)::text FROM (SELECT FROM wide GROUP BY t HAVING count(*) = 2) s", "10000"),
+    (
+        "SELECT count(*)::text FROM (SELECT FROM wide GROUP BY ROLLUP (t) HAVING count(DISTINCT g) IN (2, 20000)) s",
+        "10001",
+    ),
+    ("SELECT sum(a[2]::int + a[200]::int)::text FROM (SELECT array_agg(t) a FROM wide GROUP BY g % 100) s", "1000100"),
+    ("SELECT trim(percentile_disc(0.5) WITHIN GROUP (ORDER BY t)) FROM wide", "4999"),
+    (
+        "SELECT count(*)::text FROM (SELECT t, lead(t, 10000) OVER () AS u FROM (TABLE wide OFFSET 0) w) s WHERE t = u",
+        "10000",
+    ),
+    ("SELECT count(*)::text FROM wide a JOIN wide b USING (t)", "40000"),
+    (
+        "SELECT concat_ws(' ', count(*), count(a.t), count(b.t)) FROM wide a \
+         FULL JOIN (TABLE wide OFFSET 0) b ON a.g = nullif(b.g, 7) + 5000",
+        "25001 20000 20000",
+    ),
+    (
+        "SELECT concat_ws(' ', count(*), count(a.g), count(b.t)) \
+         FROM (SELECT g FROM generate_series(1, 99999) g WHERE g + 0 < 4) a \
+         FULL JOIN (TABLE wide OFFSET 0) b ON a.g / 99999 = b.g / 99999 AND a.g * 9000 < b.g",
+        "22001 13001 22000",
+    ),
+    ("SELECT count(*)::text FROM wide a WHERE NOT EXISTS (SELECT FROM wide b WHERE a.t = b.t AND b.g > a.g)", "10000"),
+    ("SELECT count(*)::text FROM wide WHERE t NOT IN (SELECT t FROM wide WHERE g % 10 > 0)", "2000"),
+    ("SELECT count(*)::text FROM (SELECT t FROM wide UNION SELECT t FROM wide) s", "10000"),
+    ("SELECT count(*)::text FROM (SELECT t FROM wide EXCEPT ALL SELECT t FROM wide WHERE g <= 12000) s", "8000"),
+    ("WITH RECURSIVE r AS (TABLE wide UNION SELECT g % 5, t FROM r) SELECT count(*)::text FROM r", "29996"),
+    ("DECLARE held CURSOR WITH HOLD FOR SELECT g::text, t FROM wide; COMMIT; FETCH ABSOLUTE 19999 held", "19999"),
+    ("BEGIN; DECLARE c SCROLL CURSOR FOR SELECT g::text, t FROM wide; MOVE ALL c; FETCH ABSOLUTE 2 c; COMMIT", "2"),
+    ("CREATE TABLE n (g int); INSERT INTO n SELECT generate_series(1, 500) RETURNING g::text, repeat('x', 10000)", "1"),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_does_not_fit_goes_to_disk() {
+    let (local, spill) = (local(), SpillSpace::new(MEMORY_BYTES, DISK_BYTES, None));
+    let mut session = connect(&start(Gateway::new(GatewayConfig { spill: spill.clone(), ..config(&local) })).await);
+    rows(&mut session, WIDE).await.unwrap();
+    for &(sql, value) in STATEMENTS {
+        let before = spill.written_bytes();
+        assert_eq!(rows(&mut session, sql).await.expect(sql)[0][0], value, "{sql}");
+        assert!(spill.written_bytes() > before, "{sql}");
+    }
+
+    let endless = "SELECT repeat(g::text, 300) FROM generate_series(1, 20000000) g ORDER BY 1";
+    assert_eq!(rows(&mut session, endless).await.unwrap_err().sqlstate, SqlState::DISK_FULL);
+    rows(&mut session, STATEMENTS[0].0).await.expect("the files of a failed statement are gone");
+}

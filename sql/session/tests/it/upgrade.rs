@@ -1,0 +1,82 @@
+//! A gateway binds the definitions of builds that kept them as the user wrote them. Such records are written below SQL.
+
+use std::sync::Arc;
+
+use kv::{Pd, local::Local};
+use session::{
+    Gateway, SqlState,
+    catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::Changes, store},
+};
+
+use super::support::{connect, gateway, local, rows};
+
+/// The objects, in the form in which those builds stored them.
+const OBJECTS: [(&str, &str); 4] = [
+    ("label", "CREATE FUNCTION label(anyelement) RETURNS text LANGUAGE sql AS $$SELECT 'old'$$"),
+    ("broken", "CREATE VIEW broken AS SELECT 1 AS n"),
+    ("labels", "CREATE VIEW labels AS SELECT label(n) FROM t"),
+    ("first", "CREATE FUNCTION first() RETURNS text RETURN (SELECT label(min(n)) FROM t)"),
+];
+
+async fn load(local: &Local) -> CatalogSnapshot {
+    store::load(&local.client.begin().await.expect("a transaction")).await.expect("the catalog")
+}
+
+/// Creates the schema, and replaces its records by unbound ones. The view `broken` then names a missing table.
+async fn write_old_catalog(local: &Local, gateway: &Arc<Gateway>) {
+    let mut session = connect(gateway);
+    let table = ["CREATE SCHEMA app", "SET search_path = app", "CREATE TABLE t (n int, s text CHECK (true))"];
+    for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {
+        rows(&mut session, statement).await.expect(statement);
+    }
+    let (catalog, mut changes) = (load(local).await, Changes::default());
+    let mut table = TableDescriptor::clone(catalog.table("app", "t").expect("the table"));
+    (table.family.is_unbound, table.version) = (true, table.version + 1);
+    (table.columns[1].default, table.checks[0].expr) = (Some("label(1)".into()), "s = label(n)".into());
+    changes.put.push(Arc::new(table));
+    for (name, text) in OBJECTS {
+        let old = ObjectDescriptor::clone(catalog.objects().find(|object| object.name == name).expect(name));
+        let statements = vec![if name == "broken" { format!("{text} FROM missing") } else { text.to_owned() }];
+        changes.namesakes.insert(old.id);
+        changes.put_objects.push(Arc::new(ObjectDescriptor {
+            statements,
+            is_bound: false,
+            version: old.version + 1,
+            ..old
+        }));
+    }
+    let txn = local.client.begin().await.expect("a transaction");
+    let version = store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+    store::commit(&txn).await.expect("the change is committed");
+    local.pd.publish_catalog(version.number, version.entry).await.expect("the gateway has the change");
+}
+
+#[tokio::test]
+async fn old_definitions_are_bound_beside_one_that_cannot_be() {
+    let local = local();
+    let gateway = gateway(&local).await;
+    write_old_catalog(&local, &gateway).await;
+    gateway.upgrade_definitions().await.expect("the upgrade ends");
+    let upgraded = load(&local).await;
+    let unbound = upgraded.objects().filter(|object| object.is_bindable() && !object.is_bound);
+    assert_eq!(Vec::from_iter(unbound.map(|object| object.name.as_str())), ["broken"]);
+    gateway.upgrade_definitions().await.expect("a second upgrade ends");
+    assert_eq!(load(&local).await.version, upgraded.version);
+
+    let mut session = connect(&gateway);
+    for (statement, expected) in [
+        ("CREATE FUNCTION app.label(int) RETURNS text RETURN 'new'", ""),
+        ("ALTER TABLE app.t RENAME n TO m", ""),
+        ("INSERT INTO app.t VALUES (1) RETURNING s", "old"),
+        ("SELECT label, app.first() FROM app.labels", "old old"),
+    ] {
+        assert_eq!(rows(&mut session, statement).await.expect(statement).concat().join(" "), expected);
+    }
+    let error = rows(&mut session, "INSERT INTO app.t VALUES (2, 'new')").await.expect_err("the check holds");
+    assert_eq!(error.sqlstate, SqlState::CHECK_VIOLATION);
+    let listing = "SELECT count(*) FROM pg_type";
+    rows(&mut session, listing).await.expect_err("a dump must not omit the broken view");
+    rows(&mut session, "DROP VIEW app.broken").await.expect("the broken view can be dropped");
+    rows(&mut session, listing).await.expect(listing);
+    assert!(!load(&local).await.has_unbound());
+}

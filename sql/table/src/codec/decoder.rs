@@ -1,0 +1,243 @@
+//! Chosen columns of rows and of index entries, decoded straight to values. PURE.
+//!
+//! A text is copied into the allocation of the value that it replaces, so a scan allocates nothing for most columns.
+
+use catalog::{
+    TableDescriptor,
+    error::SqlResult,
+    types::{ColumnType, Datum, PgType, values},
+};
+use pg::{Numeric, Value};
+use proto::keyspace::PREFIX_LEN;
+use smallvec::SmallVec;
+
+use super::{
+    IndexCodec,
+    key::{self, KeyColumn},
+    row::{self, Fields, Payload, Stored},
+    table::{is_in_key, value_of},
+};
+
+/// Labels of one enum column that are remembered. They are searched one by one.
+const MAX_LABELS: usize = 32;
+
+/// A wanted column of a key.
+#[derive(Clone, Copy, Debug)]
+struct KeyTarget {
+    /// Among the key's columns.
+    place: usize,
+    slot: usize,
+    column_type: ColumnType,
+}
+
+/// Decodes chosen columns of keys.
+#[derive(Clone, Debug, Default)]
+pub struct KeyDecoder {
+    columns: SmallVec<[KeyColumn; 2]>,
+    /// In the order of their places.
+    targets: SmallVec<[KeyTarget; 2]>,
+}
+
+impl KeyDecoder {
+    /// For the entries of a secondary index. `wanted` is as for [`RowDecoder::new`]; it keeps the columns that the index lacks.
+    pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
+        let mut decoder = KeyDecoder::default();
+        for (place, (at, column)) in index.form().columns().iter().enumerate() {
+            decoder.columns.push(*column);
+            let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
+            // The row's key has its columns in full length.
+            let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
+            let target =
+                |(at, slot): (usize, usize)| KeyTarget { place, slot, column_type: table.columns[at].column_type };
+            decoder.targets.extend(wanted.extract_if(.., is_here).map(target));
+        }
+        decoder
+    }
+
+    /// Assigns the wanted columns of a whole key. XX001 when it does not decode.
+    #[inline]
+    pub fn decode(&self, key: &[u8], out: &mut [Value]) -> SqlResult<()> {
+        let (mut rest, mut place) = (key.get(PREFIX_LEN..).unwrap_or_default(), 0);
+        for target in &self.targets {
+            while place < target.place {
+                key::skip(&mut rest, self.columns[place])?;
+                place += 1;
+            }
+            out[target.slot] = match key::decode(&mut &*rest, self.columns[place])? {
+                Datum::Int4(number) => Value::Int4(number),
+                Datum::Int8(number) => Value::Int8(number),
+                // Keys hold numerics without their trailing zeros.
+                Datum::Numeric(number) if let Some((_, scale)) = target.column_type.precision_scale() => {
+                    values::value(&Datum::Numeric(number.rescale(scale)?), target.column_type)?
+                }
+                datum => values::value(&datum, target.column_type)?,
+            };
+        }
+        Ok(())
+    }
+}
+
+/// A wanted column of a row's value.
+#[derive(Clone, Debug)]
+struct FieldTarget {
+    id: u32,
+    slot: usize,
+    column_type: ColumnType,
+    is_opaque: bool,
+    /// What the rows from before ADD COLUMN have, as a row of this column alone.
+    missing: Option<bytes::Bytes>,
+    /// Stored forms with their values; see [`RowDecoder::learn_labels`].
+    labels: Vec<(Vec<u8>, Value)>,
+}
+
+/// Decodes chosen columns of one table's rows.
+#[derive(Clone, Debug, Default)]
+pub struct RowDecoder {
+    key: KeyDecoder,
+    /// In the order of their ids.
+    fields: Vec<FieldTarget>,
+}
+
+impl RowDecoder {
+    /// `wanted` has positions in the table's columns, each with its slot in the output.
+    pub fn new(table: &TableDescriptor, wanted: impl IntoIterator<Item = (usize, usize)>) -> Self {
+        let RowDecoder { mut key, mut fields } = RowDecoder::default();
+        key.columns.extend(table.key.iter().map(|at| KeyColumn::primary(table.columns[*at].column_type.key_type())));
+        for (at, slot) in wanted {
+            let (column, column_type) = (&table.columns[at], table.columns[at].column_type);
+            match table.key.iter().position(|known| *known == at).filter(|_| is_in_key(column_type)) {
+                Some(place) => key.targets.push(KeyTarget { place, slot, column_type }),
+                None => {
+                    let (is_opaque, missing) = (column_type.is_opaque(), column.missing.clone());
+                    fields.push(FieldTarget {
+                        id: column.id,
+                        slot,
+                        column_type,
+                        is_opaque,
+                        missing,
+                        labels: Vec::new(),
+                    });
+                }
+            }
+        }
+        key.targets.sort_unstable_by_key(|target| target.place);
+        fields.sort_unstable_by_key(|target| target.id);
+        RowDecoder { key, fields }
+    }
+
+    /// Assigns the wanted columns. `value` is not read if the key has them all. XX001 when the row does not decode.
+    #[inline]
+    pub fn decode(&self, key: &[u8], value: &[u8], out: &mut [Value]) -> SqlResult<()> {
+        self.key.decode(key, out)?;
+        if self.fields.is_empty() {
+            return Ok(());
+        }
+        let mut fields = Fields::new(Stored::Lent(value))?;
+        let mut field = fields.next_field()?;
+        for target in &self.fields {
+            while field.is_some_and(|(id, _)| id < target.id) {
+                field = fields.next_field()?;
+            }
+            let out = &mut out[target.slot];
+            match (field, &target.missing) {
+                (Some((id, payload)), _) if id == target.id => target.assign(payload, out)?,
+                (_, Some(missing)) => {
+                    *out = values::value(&value_of(missing, target.column_type)?, target.column_type)?
+                }
+                (_, None) => *out = Value::Null,
+            }
+        }
+        Ok(())
+    }
+
+    /// Remembers the enum labels of a row, which spares later rows their look-up. Only for a decoder of one statement.
+    pub fn learn_labels(&mut self, value: &[u8]) -> SqlResult<()> {
+        for target in self.fields.iter_mut().filter(|target| target.is_opaque && target.labels.len() < MAX_LABELS) {
+            if target.column_type.pg_type.row().category != 'E' {
+                continue;
+            }
+            let mut fields = Fields::new(Stored::Lent(value))?;
+            while let Some(field) = fields.next_field()? {
+                if let (id, Payload::Bytes(bytes)) = field
+                    && id == target.id
+                    && target.labels.iter().all(|(known, _)| known != bytes)
+                {
+                    target.labels.push((bytes.to_vec(), values::opaque_value(bytes, target.column_type.pg_type)?));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl FieldTarget {
+    #[inline]
+    fn assign(&self, payload: Payload<'_>, out: &mut Value) -> SqlResult<()> {
+        *out = match (self.column_type.pg_type, payload) {
+            (PgType::Int8, Payload::Varint(number)) => Value::Int8(number),
+            (PgType::Int4, Payload::Varint(number)) if let Ok(number) = number.try_into() => Value::Int4(number),
+            (PgType::Bool, Payload::Varint(number)) => Value::Bool(number != 0),
+            (PgType::Timestamp, Payload::Varint(time)) => Value::Timestamp(values::to_epoch(time)),
+            (PgType::TimestampTz, Payload::Varint(time)) => Value::TimestampTz(values::to_epoch(time)),
+            (PgType::Float8, Payload::Fixed64(bits)) => Value::Float8(f64::from_le_bytes(bits)),
+            (pg_type, Payload::Bytes(bytes)) if let Some(text) = values::stored_text(bytes, pg_type) => {
+                if let Value::Text(old) = out {
+                    text.clone_into(old);
+                    return Ok(());
+                }
+                Value::Text(text.to_owned())
+            }
+            (pg_type, Payload::Bytes(bytes)) if self.is_opaque => {
+                match self.labels.iter().find(|(known, _)| known == bytes) {
+                    Some((_, value)) => value.clone(),
+                    None => values::opaque_value(bytes, pg_type)?,
+                }
+            }
+            (PgType::Bytea, Payload::Bytes(bytes)) => Value::Bytea(bytes.to_vec()),
+            (PgType::Numeric, Payload::Bytes(bytes))
+                if let Some(number) = row::unpack(bytes).filter(|number| !number.is_nan()) =>
+            {
+                Value::Numeric(Numeric::from_decimal(number.mantissa(), number.scale().into()))
+            }
+            _ => values::value(&Stored::Lent(&[]).datum(payload, self.column_type)?, self.column_type)?,
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::ColumnDescriptor;
+
+    use super::*;
+    use crate::codec::TableCodec;
+
+    #[test]
+    fn a_value_comes_back_from_the_key_and_from_the_row() {
+        let plain = |oid| PgType::from_oid(oid).unwrap().plain();
+        for (text, of) in [
+            ("-7", PgType::Int2.plain()),
+            ("-0", PgType::Float8.plain()),
+            ("1.50", ColumnType::numeric(8, 2).unwrap()),
+            ("NaN", ColumnType::numeric(8, 2).unwrap()),
+            ("1.500", PgType::Numeric.plain()),
+            ("é", PgType::Text.plain()),
+            ("ab   ", ColumnType::characters(PgType::Bpchar, 5).unwrap()),
+            ("\\x00ff", PgType::Bytea.plain()),
+            ("1969-12-31 23:59:59+00", PgType::TimestampTz.plain()),
+            ("{\"a\": 1.0}", plain(pg::oid::JSONB)),
+            ("{1,NULL}", PgType::Int4Array.plain()),
+        ] {
+            let (oid, facts) = (of.pg_type.oid(), Default::default());
+            let datum = values::datum(pg::io::input(oid, of.type_mod, text, &facts).unwrap(), of).unwrap();
+            let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), of)).collect();
+            let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
+            let (codec, row) = (TableCodec::new(&table), [datum.clone(), datum.clone(), Datum::Null, datum]);
+            let mut out = vec![Value::Text("before".into()); 4];
+            let decoder = RowDecoder::new(&table, [(3, 0), (0, 1), (3, 2), (2, 3)]);
+            decoder.decode(&codec.key(&row).unwrap(), &codec.value(&row).unwrap(), &mut out).unwrap();
+            let shown = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &facts).unwrap()));
+            assert_eq!(shown, [Some(text.into()), Some(text.into()), Some(text.into()), None]);
+        }
+    }
+}

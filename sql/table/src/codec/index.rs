@@ -1,0 +1,485 @@
+//! Entries of secondary indexes, and what keys of either kind begin with. PURE.
+//!
+//! ```text
+//!   key    keyspace ‖ storage id ‖ index id ‖ the index's columns ‖ the row key's columns      others may have the same values
+//!          keyspace ‖ storage id ‖ index id ‖ the index's columns                              none may
+//!   value  version u8                          and in the second case the row key's columns
+//! ```
+//!
+//! Entries of a unique index are of the second form, but for rows with a NULL where NULLs are distinct, and but for an index whose
+//! constraint may be deferred: rows may have the same values for a while. Columns that may be NULL have a byte more than in a
+//! primary key (see [`super::key`]).
+//!
+//! ```text
+//!   guard  keyspace ‖ storage id ‖ index id ‖ 03 ‖ the index's columns     beside the entries of an index that may be deferred: never has
+//!                                                                          a value, is locked by who looks how many rows have these
+//! ```
+//!
+//! The columns of a special index are the values of its expressions, or their sort keys as bytea ([`KeyOrder`]).
+//! Those of an inverted index are the key's number and one of its terms.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use catalog::{
+    TableDescriptor,
+    descriptor::{Entries, IndexColumn, IndexDescriptor, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA, SpecialIndex},
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::quoted,
+    types::{ColumnType, Datum, PgType, values},
+};
+use pg::tree::Expr;
+use proto::{
+    KeyRange,
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
+};
+
+use super::{
+    key::{
+        KeyColumn, {self},
+    },
+    table::bounded,
+};
+use crate::expression::{Evaluator, Expression};
+
+/// The format of an entry's value.
+const VERSION: u8 = 1;
+/// What a guard has before its columns, of which the first begins with another byte.
+const GUARD: u8 = 3;
+/// Characters of a text that a special index keeps, unless it is unique. Its readers check the rows themselves.
+const KEPT_CHARACTERS: usize = 200;
+
+/// What the keys of an index consist of, up to where the row key may follow.
+#[derive(Clone, Debug)]
+pub struct KeyForm {
+    storage_id: u32,
+    index: u32,
+    columns: Vec<(usize, KeyColumn)>,
+}
+
+impl KeyForm {
+    /// The primary key's, or the row id's.
+    pub fn primary(table: &TableDescriptor) -> Self {
+        let column = |at: &usize| (*at, KeyColumn::primary(table.columns[*at].column_type.key_type()));
+        KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns: table.key.iter().map(column).collect() }
+    }
+
+    /// A secondary index's.
+    pub fn secondary(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
+        let column = |column: &IndexColumn| {
+            let IndexColumn { at, descending, nulls_first } = *column;
+            let pg_type = table.columns[at].column_type.key_type();
+            // A column's NOT NULL may change, and its keys must not.
+            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first })
+        };
+        KeyForm { storage_id: table.storage_id, index: index.id, columns: index.columns.iter().map(column).collect() }
+    }
+
+    /// Its columns: positions in the table's, and how they are encoded.
+    pub fn columns(&self) -> &[(usize, KeyColumn)] {
+        &self.columns
+    }
+    /// Position in the table of the column at a place of the key.
+    pub fn position(&self, place: usize) -> usize {
+        self.columns[place].0
+    }
+    /// It is the table's own.
+    pub fn is_primary(&self) -> bool {
+        self.index == PRIMARY_INDEX
+    }
+    /// What follows in a key, or in a guard, from the first column's value on.
+    pub fn values_in<'a>(&self, key: &'a [u8]) -> &'a [u8] {
+        match key.get(PREFIX_LEN..).unwrap_or_default() {
+            [GUARD, values @ ..] if !self.is_primary() => values,
+            values => values,
+        }
+    }
+    /// All keys.
+    pub fn range(&self) -> KeyRange {
+        index_range(SQL_KEYSPACE, self.storage_id, self.index)
+    }
+
+    /// The key, or the beginning of keys, with these values of the first columns. 54000 when it is too long.
+    pub fn key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
+        let mut out = BytesMut::from(&index_prefix(SQL_KEYSPACE, self.storage_id, self.index)[..]);
+        for (value, (_, column)) in values.iter().zip(&self.columns) {
+            key::encode(value, *column, &mut out);
+        }
+        bounded(out)
+    }
+}
+
+/// An index's entry for one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its key.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// No other row may have this key.
+    pub unique: bool,
+}
+
+/// Makes and reads the entries of one index.
+#[derive(Clone, Debug)]
+pub struct IndexCodec {
+    /// The index. The columns of one over expressions are those of a row of their values.
+    pub descriptor: IndexDescriptor,
+    form: KeyForm,
+    /// The error says why the expressions do not compile any more.
+    computed: Option<Arc<SqlResult<Computed>>>,
+}
+
+/// What the planner matches the conditions of a query with. A register is the position of a column in the table.
+#[derive(Clone, Debug)]
+pub struct IndexDefinition {
+    /// The folded keys.
+    pub keys: Vec<Expr>,
+    /// The folded condition of a partial index.
+    pub predicate: Option<Expr>,
+    /// The entries are the terms of the keys.
+    pub inverted: bool,
+}
+
+/// The compiled expressions of a special index.
+#[derive(Debug)]
+struct Computed {
+    keys: Vec<Expression>,
+    /// For each key that is stored as a sort key, the oid of its type below all domains.
+    sort_types: Vec<Option<u32>>,
+    predicate: Option<Expression>,
+    labels: Vec<String>,
+    inverted: bool,
+    /// `None` if an expression is not immutable.
+    definition: Option<IndexDefinition>,
+}
+
+fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
+    let own = of.pg_type.oid();
+    let base = (order.by_sort_key && of.is_opaque() && !pg::types::is_of_extension(own))
+        .then(|| of.pg_type.below_domains())?;
+    // The binary form of a text has its order already, and serves prefixes.
+    Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
+}
+
+impl Computed {
+    fn new(table: &TableDescriptor, index: &SpecialIndex) -> SqlResult<Self> {
+        let keys =
+            index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
+        let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
+        let inverted = index.entries == Entries::Terms;
+        let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
+            keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
+            predicate: predicate.as_ref().map(|predicate| predicate.folded(pg::fold::condition)),
+            inverted,
+        });
+        let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
+        let sort_types =
+            keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
+        Ok(Computed { keys, sort_types, predicate, labels, inverted, definition })
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.keys.iter().chain(&self.predicate)
+    }
+
+    /// The columns of each entry of a row.
+    fn of(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
+        if let Some(predicate) = &self.predicate
+            && predicate.eval(row, evaluator)? != Datum::Bool(true)
+        {
+            return Ok(Vec::new());
+        }
+        if !self.inverted {
+            let columns = self.keys.iter().zip(&self.sort_types).map(|(key, sort_type)| {
+                match (key.eval(row, evaluator)?, sort_type) {
+                    (datum, Some(of)) if !datum.is_null() => {
+                        Ok(Datum::Bytea(pg::eval::stored_sort_key(*of, &values::value(&datum, key.gives())?)?.into()))
+                    }
+                    (datum, _) => Ok(datum),
+                }
+            });
+            return Ok(vec![columns.collect::<SqlResult<_>>()?]);
+        }
+        let mut all = Vec::new();
+        for (at, key) in self.keys.iter().enumerate().filter(|(_, key)| pg::terms::has(key.gives().pg_type.oid())) {
+            let terms =
+                pg::terms::of(key.gives().pg_type.oid(), &values::value(&key.eval(row, evaluator)?, key.gives())?)?;
+            all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
+        }
+        Ok(all)
+    }
+}
+
+/// Whether no expression can tell two values of a column apart, as it can -0 from 0, or 1.0 from 1.00.
+pub(crate) fn is_identical(left: &Datum, right: &Datum) -> bool {
+    match (left, right) {
+        (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
+        (Datum::Float8(left), Datum::Float8(right)) => left.to_bits() == right.to_bits(),
+        (Datum::Numeric(left), Datum::Numeric(right)) if left.scale() != right.scale() => false,
+        _ => left == right,
+    }
+}
+
+impl IndexCodec {
+    /// For an index of a table.
+    pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
+        IndexCodec { form: KeyForm::secondary(table, index), descriptor: index.clone(), computed: None }
+    }
+
+    /// For a special index of a table.
+    pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
+        let computed = Computed::new(table, index);
+        let types: Vec<PgType> = match &computed {
+            Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
+            // ALTER COLUMN TYPE may have changed the types since the index was made.
+            Ok(computed) => {
+                let keys = computed.keys.iter().zip(&computed.sort_types);
+                keys.map(|(key, sorted)| sorted.map_or(key.gives().key_type(), |_| PgType::Bytea)).collect()
+            }
+            Err(_) => index.keys.iter().map(|key| key.column_type.key_type()).collect(),
+        };
+        let column = |(at, pg_type): (usize, PgType)| {
+            let key = index.keys.get(at).filter(|_| index.entries == Entries::Values);
+            let KeyOrder { descending, nulls_first, .. } = key.map(|key| key.order).unwrap_or_default();
+            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first })
+        };
+        let columns = types.into_iter().enumerate().map(column).collect();
+        let descriptor = IndexDescriptor {
+            id: index.id,
+            name: index.name.clone(),
+            columns: (0..index.keys.len())
+                .map(|at| IndexColumn { at, descending: false, nulls_first: false })
+                .collect(),
+            included: Vec::new(),
+            unique: index.unique,
+            nulls_distinct: index.nulls_distinct,
+            constraint: false,
+            primary: false,
+            deferral: Deferral::Never,
+            public: index.public,
+            only_pruned: index.only_pruned,
+        };
+        let form = KeyForm { storage_id: table.storage_id, index: index.id, columns };
+        IndexCodec { descriptor, form, computed: Some(Arc::new(computed)) }
+    }
+
+    /// The expressions that it is over; `None` for columns.
+    pub fn labels(&self) -> Option<&[String]> {
+        self.compiled().map(|computed| computed.labels.as_slice())
+    }
+
+    fn compiled(&self) -> Option<&Computed> {
+        self.computed.as_deref()?.as_ref().ok()
+    }
+
+    /// Fails if the expressions of a special index do not compile.
+    pub fn check(&self) -> SqlResult<()> {
+        self.computed.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// What queries may find a special index by. `None` if its expressions are not immutable.
+    pub fn definition(&self) -> Option<&IndexDefinition> {
+        self.compiled()?.definition.as_ref()
+    }
+
+    /// An expression calls a function that a user has written.
+    pub fn calls_users(&self) -> bool {
+        self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
+    }
+
+    /// The type of a special index's key.
+    pub fn key_type(&self, key: usize) -> Option<ColumnType> {
+        self.compiled()?.keys.get(key).map(Expression::gives)
+    }
+
+    /// The position of the column that a special index's key is. `None` for an expression.
+    pub fn key_column(&self, key: usize) -> Option<usize> {
+        self.compiled()?.keys.get(key)?.as_column()
+    }
+
+    /// Whether two versions of a row differ in a column that its entries are made of.
+    pub fn is_affected(&self, old: &[Datum], new: &[Datum]) -> bool {
+        let differs = |at: usize| !is_identical(&old[at], &new[at]);
+        match self.computed.as_deref() {
+            None => self.form.columns.iter().any(|(at, _)| differs(*at)),
+            Some(Ok(computed)) => computed.expressions().flat_map(Expression::columns).any(differs),
+            Some(Err(_)) => true,
+        }
+    }
+
+    /// The columns of an inverted index's entry.
+    pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
+        vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
+    }
+
+    /// How many characters of a text its keys hold. `None`: all.
+    pub fn kept_characters(&self) -> Option<usize> {
+        (self.computed.is_some() && !self.descriptor.unique).then_some(KEPT_CHARACTERS)
+    }
+
+    /// A value as a special index keeps it. The order of values stays.
+    pub fn shortened(&self, value: Datum) -> Datum {
+        match &value {
+            Datum::Text(text)
+                if !self.descriptor.unique
+                    && let Some((end, _)) = text.as_str().char_indices().nth(KEPT_CHARACTERS) =>
+            {
+                Datum::text(&text.as_str()[..end])
+            }
+            _ => value,
+        }
+    }
+
+    /// What its keys begin with.
+    pub fn form(&self) -> &KeyForm {
+        &self.form
+    }
+
+    /// The entries of a row under `row_key`. Only an inverted index has several. 54000 when a key is too long.
+    pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
+        self.check()?;
+        let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
+        let entry = |values: Vec<Datum>| {
+            self.entry_of(&Vec::from_iter(values.into_iter().map(|value| self.shortened(value))), row_key)
+        };
+        computed.of(row, evaluator)?.into_iter().map(entry).collect()
+    }
+
+    /// The entry of a row in an index that is not inverted. `None` when the index does not have the row.
+    pub fn entry(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Option<Entry>> {
+        Ok(self.entries(row, row_key, evaluator)?.pop())
+    }
+
+    fn entry_of(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Entry> {
+        let mut key = BytesMut::with_capacity(row_key.len() + 16 * self.form.columns.len());
+        key.put_slice(&index_prefix(SQL_KEYSPACE, self.form.storage_id, self.form.index)[..]);
+        let mut null = false;
+        for (at, column) in &self.form.columns {
+            null |= row[*at].is_null();
+            key::encode(&row[*at], *column, &mut key);
+        }
+        let unique = self.descriptor.is_strict() && !(null && self.descriptor.nulls_distinct);
+        let suffix = row_key.get(PREFIX_LEN..).unwrap_or_default();
+        let mut value = BytesMut::with_capacity(1 + suffix.len());
+        value.put_u8(VERSION);
+        if unique { &mut value } else { &mut key }.put_slice(suffix);
+        Ok(Entry { key: bounded(key)?, value: value.freeze(), unique })
+    }
+
+    /// The guard of the values that `key` ends with, as [`KeyForm::key_of`] writes them. 54000 when it is too long.
+    pub fn guard(&self, key: &[u8]) -> SqlResult<Bytes> {
+        let (prefix, values) = key.split_at(PREFIX_LEN.min(key.len()));
+        let mut guard = BytesMut::with_capacity(key.len() + 1);
+        guard.put_slice(prefix);
+        guard.put_u8(GUARD);
+        guard.put_slice(values);
+        bounded(guard)
+    }
+
+    /// The key of the row that an entry is of; XX001 for what is no entry.
+    pub fn row_key(&self, key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+        let mut row = BytesMut::new();
+        self.append_row_key(key, value, &mut row)?;
+        Ok(row.freeze())
+    }
+
+    /// The same, appended to `row`.
+    pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
+        let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
+        if *version != VERSION {
+            return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}")));
+        }
+        let mut rest = suffix;
+        if rest.is_empty() {
+            rest = key.get(PREFIX_LEN..).unwrap_or_default();
+            for (_, column) in &self.form.columns {
+                key::skip(&mut rest, *column)?;
+            }
+        }
+        row.reserve(PREFIX_LEN + rest.len());
+        [SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX].into_iter().for_each(|part| row.put_u32(part));
+        row.put_slice(rest);
+        Ok(())
+    }
+
+    /// XX001 for an entry whose row is not there.
+    pub fn dangling(&self) -> SqlError {
+        let name = &self.descriptor.name;
+        SqlError::new(SqlState::DATA_CORRUPTED, format!("index \"{name}\" has an entry without a row"))
+    }
+
+    /// The values of its columns, in the index's order.
+    pub fn values(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
+        let mut rest = key.get(PREFIX_LEN..).unwrap_or_default();
+        self.form.columns.iter().map(|(_, column)| key::decode(&mut rest, *column)).collect()
+    }
+}
+
+/// An expression as messages show it: in parentheses, unless it is a column or a call. Only `public` counts as searched.
+fn label(text: &str, table: &TableDescriptor) -> String {
+    let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
+    let shown = pg::aliases::remove(text, |id| {
+        let function = table.family.callable.objects().iter().find(|own| own.id == id && own.schema != PUBLIC_SCHEMA);
+        function.map_or_else(String::new, |own| format!("{}.", quoted(&own.schema)))
+    });
+    if is_column || pg::binding::called_function(text).is_some() { shown } else { format!("({shown})") }
+}
+
+fn corrupt(what: &str) -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, format!("an index entry does not decode: {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::TableCodec;
+    use catalog::{ColumnDescriptor, types::PgType};
+
+    fn table(unique: bool) -> TableDescriptor {
+        let index = IndexDescriptor {
+            id: 7,
+            name: "i".into(),
+            columns: vec![
+                IndexColumn { at: 1, descending: true, nulls_first: true },
+                IndexColumn { at: 2, descending: false, nulls_first: false },
+            ],
+            included: Vec::new(),
+            unique,
+            nulls_distinct: true,
+            constraint: false,
+            primary: false,
+            deferral: Deferral::Never,
+            public: true,
+            only_pruned: false,
+        };
+        let column = |id: u32, pg_type: PgType| ColumnDescriptor::new(id, format!("c{id}"), pg_type.plain());
+        let columns = vec![column(1, PgType::Int8), column(2, PgType::Int4), column(3, PgType::Text)];
+        TableDescriptor { storage_id: 101, indexes: vec![index], ..TableDescriptor::new(100, "t", columns, vec![0]) }
+    }
+
+    #[test]
+    fn entries_lead_to_their_rows() {
+        for unique in [false, true] {
+            let table = table(unique);
+            let (rows, index) = (TableCodec::new(&table), IndexCodec::new(&table, &table.indexes[0]));
+            for values in [[Datum::Int4(5), Datum::text("x")], [Datum::Null, Datum::text("")]] {
+                let row = [vec![Datum::Int8(-3)], values.to_vec()].concat();
+                let key = rows.key(&row).unwrap();
+                let entry = index.entry(&row, &key, &*crate::expression::DEFAULT_SETTINGS).unwrap().unwrap();
+                assert_eq!(entry.unique, unique && !values[0].is_null());
+                assert_eq!(index.row_key(&entry.key, &entry.value).unwrap(), key);
+                assert_eq!(index.values(&entry.key).unwrap(), values);
+                assert!(index.form().range().contains(&entry.key) && !table.rows().contains(&entry.key));
+                assert!(entry.key.starts_with(&index.form().key_of(&values[..1]).unwrap()));
+                // The guard is no beginning of an entry, and lies in the index.
+                let all = index.form().key_of(&values).unwrap();
+                let guard = index.guard(&all).unwrap();
+                assert!(index.form().range().contains(&guard) && guard > entry.key && !entry.key.starts_with(&guard));
+                assert!(index.values(&guard).is_err() && guard.ends_with(&all[PREFIX_LEN..]));
+            }
+            assert!(index.row_key(b"", b"").is_err() && index.row_key(b"x", &[VERSION]).is_err());
+        }
+    }
+}

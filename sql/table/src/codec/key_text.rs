@@ -1,0 +1,67 @@
+//! Keys as people read them, for EXPLAIN and for the borders of regions. PURE.
+
+use catalog::{
+    TableDescriptor,
+    descriptor::IndexDescriptor,
+    types::{Datum, FormatSettings, text},
+};
+use proto::{KeyRange, keyspace::split_prefix};
+
+use super::{KeyForm, key};
+
+/// A range of an index's keys.
+pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) -> String {
+    if *range == form.range() {
+        return "all rows".to_owned();
+    }
+    let end = if range.end.is_empty() { "end".to_owned() } else { shown_key(table, form, &range.end) };
+    format!("[{}, {end})", shown_key(table, form, &range.start))
+}
+
+/// A border of a region that lies in a table: the values of its rows' keys, or of an index's.
+pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
+    shown_key(
+        table,
+        &index_of(table, key).map_or_else(|| KeyForm::primary(table), |i| KeyForm::secondary(table, i)),
+        key,
+    )
+}
+
+/// The secondary index that a key is of.
+pub fn index_of<'a>(table: &'a TableDescriptor, key: &[u8]) -> Option<&'a IndexDescriptor> {
+    let (_, _, id, _) = split_prefix(key)?;
+    table.indexes.iter().find(|index| index.id == id)
+}
+
+/// The values of a key's columns as far as the key goes. A bound that was moved behind a value shows the bytes that don't decode.
+pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String {
+    if key == form.range().end {
+        return "end".to_owned();
+    }
+    let mut rest = form.values_in(key);
+    let mut parts = Vec::new();
+    for (at, column) in form.columns() {
+        if rest.is_empty() {
+            break;
+        }
+        let column_type = table.columns[*at].column_type;
+        let whole = rest;
+        match key::decode(&mut rest, *column) {
+            Ok(datum) => parts.push(shown_datum(&datum, column_type)),
+            Err(_) => {
+                parts.push(format!("0x{}", whole.iter().map(|byte| format!("{byte:02x}")).collect::<String>()));
+                break;
+            }
+        }
+    }
+    format!("({})", parts.join(", "))
+}
+
+fn shown_datum(datum: &Datum, column_type: catalog::types::ColumnType) -> String {
+    if datum.is_null() {
+        return "NULL".to_owned();
+    }
+    let mut out = String::new();
+    text::format(datum, column_type, &FormatSettings::default(), &mut out);
+    if column_type.pg_type.is_text() { format!("'{}'", out.replace('\'', "''")) } else { out }
+}

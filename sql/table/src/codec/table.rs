@@ -1,0 +1,257 @@
+//! Rows of one table to keys and values and back. PURE.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    descriptor::PRIMARY_INDEX,
+    error::{SqlError, SqlResult, SqlState},
+    types::{ColumnType, Datum, FormatSettings, PgType, binary},
+};
+use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
+
+use super::{
+    key::{self, KeyColumn},
+    row::{self, Payload, Stored},
+};
+
+/// A column as the codec sees it.
+#[derive(Clone, Debug)]
+struct Column {
+    id: u32,
+    column_type: ColumnType,
+    scale: Option<u8>,
+    /// Of an opaque type.
+    opaque: bool,
+    /// Read from the key, not from the value.
+    in_key: bool,
+    /// What rows have that do not say.
+    missing: Datum,
+}
+
+/// A column's value while a row is decoded.
+pub enum Cell<'a> {
+    /// From the key, or the value of a column that is newer than the row.
+    Datum(Datum),
+    /// From the row's value.
+    Field(Payload<'a>),
+}
+
+/// Encodes and decodes the rows of one version of a table. Rows are slices of datums in the descriptor's column order.
+#[derive(Clone, Debug)]
+pub struct TableCodec {
+    storage_id: u32,
+    columns: Vec<Column>,
+    key: Vec<(usize, KeyColumn)>,
+    /// Positions of the columns in the value, by column id.
+    by_id: Vec<usize>,
+}
+
+impl TableCodec {
+    /// For a table.
+    pub fn new(table: &TableDescriptor) -> Self {
+        let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
+            let in_key = table.key.contains(&at) && is_in_key(column.column_type);
+            let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
+            let (column_type, opaque) = (column.column_type, column.column_type.is_opaque());
+            let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
+            debug_assert!(missing.is_ok(), "it was written by the same codec");
+            let missing = missing.unwrap_or_default();
+            Column { id: column.id, column_type, scale, opaque, in_key, missing }
+        };
+        let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
+        let key = table.key.iter().map(|at| (*at, KeyColumn::primary(columns[*at].column_type.key_type()))).collect();
+        let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
+        by_id.sort_by_key(|at| columns[*at].id);
+        TableCodec { storage_id: table.storage_id, columns, key, by_id }
+    }
+
+    fn prefix(&self) -> BytesMut {
+        let mut out = BytesMut::with_capacity(PREFIX_LEN + self.key.len() * 9);
+        out.put_u32(SQL_KEYSPACE);
+        out.put_u32(self.storage_id);
+        out.put_u32(PRIMARY_INDEX);
+        out
+    }
+
+    /// The key of a row, which must have no NULL in its key columns. 54000 when it is too long.
+    pub fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        let mut out = self.prefix();
+        for (at, column) in &self.key {
+            key::encode(&row[*at], *column, &mut out);
+        }
+        bounded(out)
+    }
+
+    /// The key, or the beginning of keys, with these values of the first key columns.
+    pub fn key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
+        let mut out = self.prefix();
+        for (value, (_, column)) in values.iter().zip(&self.key) {
+            key::encode(value, *column, &mut out);
+        }
+        bounded(out)
+    }
+
+    /// The value of a row. 54000 when it is too long.
+    pub fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
+        let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
+        row::start(&mut out);
+        for at in &self.by_id {
+            let column = &self.columns[*at];
+            match &row[*at] {
+                datum @ Datum::Other(_) if !column.column_type.pg_type.is_shown() => {
+                    row::push(column.id, datum, &mut out)
+                }
+                datum if column.opaque && !datum.is_null() => {
+                    let mut bytes = BytesMut::new();
+                    binary::send(datum, column.column_type, &FormatSettings::default(), &mut bytes);
+                    row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
+                }
+                datum if datum.is_null() && !column.missing.is_null() => row::push_null(column.id, &mut out),
+                datum => row::push(column.id, datum, &mut out),
+            }
+        }
+        if out.len() > row::MAX_ROW_BYTES {
+            return Err(SqlError::new(
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                format!("row is too big: size {}, maximum size {}", out.len(), row::MAX_ROW_BYTES),
+            ));
+        }
+        Ok(out.freeze())
+    }
+
+    /// The whole row.
+    pub fn decode(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let mut row = vec![Datum::Null; self.columns.len()];
+        self.decode_into(key, Stored::Shared(value), None, &mut row)?;
+        Ok(row)
+    }
+
+    /// Decodes into `row` (one datum for each column of the table, NULL before); columns that `wanted` leaves out stay as they are.
+    pub fn decode_into(
+        &self,
+        key: &[u8],
+        value: Stored<'_>,
+        wanted: Option<&[bool]>,
+        row: &mut [Datum],
+    ) -> SqlResult<()> {
+        self.cells(
+            key,
+            value,
+            |at| wanted.is_none_or(|wanted| wanted[at]),
+            |at, cell| {
+                row[at] = match cell {
+                    Cell::Datum(datum) => datum,
+                    Cell::Field(payload) => value.datum(payload, self.columns[at].column_type)?,
+                };
+                Ok(())
+            },
+        )
+    }
+
+    /// Hands each wanted column to `put` once at most, with its position. The other wanted columns are NULL.
+    #[inline]
+    pub fn cells<'a>(
+        &self,
+        key: &[u8],
+        value: Stored<'a>,
+        is_wanted: impl Fn(usize) -> bool,
+        mut put: impl FnMut(usize, Cell<'a>) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let is_from_key = |at: usize| is_wanted(at) && self.columns[at].in_key;
+        if self.key.iter().any(|(at, _)| is_from_key(*at)) {
+            self.key_cells(key, is_from_key, |at, datum| put(at, Cell::Datum(datum)))?;
+        }
+        let mut fields = row::Fields::new(value)?;
+        let mut field = fields.next_field()?;
+        let read = self.by_id.iter().rposition(|at| is_wanted(*at)).map_or(0, |last| last + 1);
+        for at in self.by_id[..read].iter().copied() {
+            let column = &self.columns[at];
+            while field.is_some_and(|(id, _)| id < column.id) {
+                field = fields.next_field()?;
+            }
+            match field.filter(|(id, _)| *id == column.id) {
+                _ if !is_wanted(at) => {}
+                Some((_, payload)) => put(at, Cell::Field(payload))?,
+                None if column.missing.is_null() => {}
+                None => put(at, Cell::Datum(column.missing.clone()))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A row of which only the key's columns are known; the others are NULL.
+    pub fn decode_key(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
+        let mut row = vec![Datum::Null; self.columns.len()];
+        self.key_cells(
+            key,
+            |_| true,
+            |at, datum| {
+                row[at] = datum;
+                Ok(())
+            },
+        )?;
+        Ok(row)
+    }
+
+    fn key_cells(
+        &self,
+        key: &[u8],
+        is_wanted: impl Fn(usize) -> bool,
+        mut put: impl FnMut(usize, Datum) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let mut rest = key.get(PREFIX_LEN..).unwrap_or_default();
+        for (at, column) in &self.key {
+            let datum = key::decode(&mut rest, *column)?;
+            if is_wanted(*at) {
+                put(*at, self.rescaled(*at, datum)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keys hold numerics without their trailing zeros.
+    fn rescaled(&self, at: usize, datum: Datum) -> SqlResult<Datum> {
+        match (datum, self.columns[at].scale) {
+            (Datum::Numeric(value), Some(scale)) => value.rescale(scale).map(Datum::Numeric),
+            (datum, _) => Ok(datum),
+        }
+    }
+}
+
+/// Whether a key gives the values of this type back exactly. −0 and 0 share a key, and so do values with one canonical form.
+pub(super) fn is_in_key(of: ColumnType) -> bool {
+    !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
+        && (!of.is_opaque() || pg::keys::is_bytewise(of.pg_type.oid()))
+}
+
+/// A value as a row of its column alone.
+pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
+    let mut out = BytesMut::new();
+    row::start(&mut out);
+    match column.column_type.is_opaque() && !value.is_null() {
+        true => {
+            let mut bytes = BytesMut::new();
+            binary::send(value, column.column_type, &FormatSettings::default(), &mut bytes);
+            row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
+        }
+        false => row::push(column.id, value, &mut out),
+    }
+    out.freeze()
+}
+
+/// The reverse of [`alone`].
+pub(super) fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
+    let field = row::Fields::new(Stored::Shared(row))?.next_field()?;
+    field.map_or(Ok(Datum::Null), |(_, payload)| Stored::Shared(row).datum(payload, column_type))
+}
+
+/// 54000 for a key that is too long.
+pub(super) fn bounded(key: BytesMut) -> SqlResult<Bytes> {
+    if key.len() > key::MAX_KEY_BYTES {
+        return Err(SqlError::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("key is too long: size {}, maximum size {}", key.len(), key::MAX_KEY_BYTES),
+        ));
+    }
+    Ok(key.freeze())
+}

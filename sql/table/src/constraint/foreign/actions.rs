@@ -1,0 +1,231 @@
+//! CASCADE, SET NULL, SET DEFAULT: children go with their parents, or are changed.
+//!
+//! Where no function can tell, the children of many keys are changed together. Otherwise each key gets a statement, as in PostgreSQL.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table,
+    access::Securable,
+    error::{SqlError, SqlResult},
+    foreign_key::Action,
+    name::quoted,
+    names,
+    types::{ColumnType, Datum, FormatSettings},
+};
+use kv::RowLockMode;
+use pg::WriteKind;
+
+use super::{at, exactly, name_of, removed_keys, types_of};
+use crate::{
+    constraint::{Event, EventKind, EventQueue, Integrity, RowChange},
+    counters::Counter,
+    write::{Certainty, Isolation, WriteOptions, target::Change},
+};
+
+/// What an action does to the children of one key. It needs no privilege and passes all policies.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    /// Its text.
+    pub text: Arc<str>,
+    /// Its parameters.
+    pub parameters: Vec<(Datum, ColumnType)>,
+    /// The oid of the child table's owner. BEFORE triggers run as that role.
+    pub owner: u32,
+}
+
+/// One action of one foreign key.
+#[derive(Clone, Copy)]
+struct KeyAction<'a> {
+    child: &'a Table,
+    key: &'a ForeignKeyDescriptor,
+    action: Action,
+    /// ON DELETE, not ON UPDATE.
+    on_delete: bool,
+}
+
+impl KeyAction<'_> {
+    fn deletes(self) -> bool {
+        self.on_delete && self.action == Action::Cascade
+    }
+
+    fn lock_mode(self) -> RowLockMode {
+        if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
+    }
+
+    /// The statement. Its parameters are the old key, and for ON UPDATE CASCADE then the new key.
+    fn text(self) -> String {
+        let KeyAction { child, key, action, on_delete } = self;
+        let name = |at: &usize| quoted(&child.columns[*at].name);
+        let each = |operator: &str, first: usize| {
+            Vec::from_iter(
+                key.columns.iter().zip(first..).map(|(at, number)| format!("{} {operator} ${number}", name(at))),
+            )
+        };
+        let all =
+            |value: &str| Vec::from_iter(key.set_by(on_delete).iter().map(|at| format!("{} = {value}", name(at))));
+        let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
+        let (table, children) =
+            (format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name)), each("=", 1).join(" AND "));
+        let assignments = match action {
+            _ if self.deletes() => return format!("DELETE FROM {table} WHERE {children}"),
+            Action::Cascade => each("=", 1 + key.columns.len()),
+            Action::SetDefault => all("DEFAULT"),
+            _ => all("NULL"),
+        };
+        format!("UPDATE {table} SET {} WHERE {children}", assignments.join(", "))
+    }
+}
+
+impl Integrity<'_> {
+    /// Runs the action of a group of [`EventKind::Removal`], or queues its statements.
+    pub(in crate::constraint) async fn run_action(
+        &self,
+        queue: &mut EventQueue,
+        (child, key): (&Table, &ForeignKeyDescriptor),
+        mut events: Vec<Event>,
+        settings: &FormatSettings,
+    ) -> SqlResult<()> {
+        let Some(EventKind::Removal { action, new, .. }) = events.first().map(|event| &event.kind) else {
+            return Ok(());
+        };
+        let own = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
+        let catalog = &self.state.catalog;
+        let (root, declared) = catalog.declared_key(child, key);
+        // An update may move rows between partitions, and statement triggers are those of the partitioned table.
+        let is_on_root = root.id != child.id && (!own.deletes() || self.fires_on_delete(root)?);
+        if !is_on_root && !self.needs_statement(own)? {
+            return self.change_children(queue, own, &events, settings).await;
+        }
+        if self.state.locking.isolation == Isolation::RepeatableRead {
+            // A statement reads the transaction's snapshot. Locking the newest children gives 40001 for later ones.
+            let mut children = self.children_of_removed(child, key, &events)?;
+            while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
+        }
+        // Each partition has an event. Those of the oldest constraint come first, and stand for all.
+        let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
+        let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
+        let oldest = copies
+            .filter(|(table, key)| catalog.declared_key(table, key).1.id == declared.id)
+            .map(|(_, key)| key.id)
+            .min();
+        if !is_on_root || oldest == Some(key.id) {
+            self.queue_statements(
+                queue,
+                if is_on_root { KeyAction { child: root, key: declared, ..own } } else { own },
+                &events,
+            )?;
+        }
+        if own.action == Action::SetDefault {
+            // The default may be the key that has gone. This check belongs to the action, so it is never deferred.
+            for event in &mut events {
+                if let EventKind::Removal { action, .. } = &mut event.kind {
+                    *action = Action::NoAction;
+                }
+            }
+            queue.groups.push_front(events);
+        }
+        Ok(())
+    }
+
+    fn fires_on_delete(&self, table: &Table) -> SqlResult<bool> {
+        let catalog = &self.state.catalog;
+        Ok(catalog.has_triggers(table.id) && names::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
+    }
+
+    /// Triggers, defaults, domains, generated columns or functions of users take part in the action.
+    fn needs_statement(&self, action: KeyAction<'_>) -> SqlResult<bool> {
+        let child = action.child;
+        Ok(match action.deletes() {
+            true => {
+                (!child.special_indexes.is_empty() && child.family.callable.has_session_expression())
+                    || self.fires_on_delete(child)?
+            }
+            false => action.action == Action::SetDefault || self.state.catalog.computes_rows(child.id),
+        })
+    }
+
+    fn queue_statements(&self, queue: &mut EventQueue, action: KeyAction<'_>, events: &[Event]) -> SqlResult<()> {
+        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.text()));
+        let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
+        let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
+        for (old, new) in removed_keys(events) {
+            let values = old.iter().chain(new.iter().filter(|_| action.action == Action::Cascade)).cloned();
+            queue.actions.push_back(Statement {
+                text: Arc::clone(&text),
+                owner,
+                parameters: values.zip(types.clone().cycle()).collect(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Deletes or updates the children, page by page, and queues their own events.
+    async fn change_children(
+        &self,
+        queue: &mut EventQueue,
+        action: KeyAction<'_>,
+        events: &[Event],
+        settings: &FormatSettings,
+    ) -> SqlResult<()> {
+        let KeyAction { child, key, .. } = action;
+        let mut children = self.children_of_removed(child, key, events)?;
+        let (target, txn) = (Arc::clone(&children.target), children.view.reading_newest());
+        let certainty = match self.reader.is_unpublished(child.storage_id) {
+            true => Certainty::Read,
+            false => Certainty::Locked(&self.state.locking),
+        };
+        if !child.family.referrers.is_empty() {
+            txn.guard_spills();
+        }
+        let options = WriteOptions { certainty, settings, plant: self.state.plant };
+        let new_keys = self.new_keys(action, events)?;
+        while let Some(mut changes) = children.next_locked(&self.state.locking, action.lock_mode()).await? {
+            if action.deletes() {
+                target.delete(&txn, &changes, options).await?;
+                self.reader.wrote(Counter::Deleted, child, changes.len());
+                changes.iter().try_for_each(|change| self.queue_row(queue, child, RowChange::Delete(&change.row)))?;
+                continue;
+            }
+            changes.iter_mut().try_for_each(|change| self.assign(action, change, &new_keys, settings))?;
+            for at in target.update(&txn, &changes, options).await? {
+                self.queue_row(queue, child, RowChange::Update(&changes[at].old, &changes[at].row))?;
+            }
+            self.reader.wrote(Counter::Updated, child, changes.len());
+        }
+        Ok(())
+    }
+
+    /// For ON UPDATE CASCADE: the parents' new values, by the [`name_of`] their children's old values.
+    fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
+        let (types, mut new_keys) = (types_of(action.child, &action.key.columns), BTreeMap::new());
+        for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
+            if let Some(old) = self.of_children(action.child, action.key, old)? {
+                new_keys.entry(name_of(&old, &types)).or_insert(new);
+            }
+        }
+        Ok(new_keys)
+    }
+
+    fn assign(
+        &self,
+        action: KeyAction<'_>,
+        change: &mut Change,
+        new_keys: &BTreeMap<Bytes, &[Datum]>,
+        settings: &FormatSettings,
+    ) -> SqlResult<()> {
+        let KeyAction { child, key, .. } = action;
+        change.old.clone_from(&change.row);
+        if action.action == Action::SetNull {
+            key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null);
+            return Ok(());
+        }
+        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &types_of(child, &key.columns)));
+        let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
+        for ((at, value), from) in key.columns.iter().zip(*new).zip(types_of(self.parent(key)?, &key.referenced)) {
+            change.row[*at] = exactly(value, from, child.columns[*at].column_type, settings)?;
+        }
+        Ok(())
+    }
+}

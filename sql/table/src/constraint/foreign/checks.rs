@@ -1,0 +1,154 @@
+//! Checks: a child has its parent, and a key that has gone has no children.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::{Action, names},
+    types::Datum,
+};
+
+use super::{at, name_of, needs_parent, parent_values, removed_keys, types_of};
+use crate::{
+    codec::TableCodec,
+    constraint::{Event, EventKind, Integrity},
+    write::target::shown,
+};
+
+impl Integrity<'_> {
+    /// Checks a group of [`EventKind::Reference`], and locks the parents.
+    pub(in crate::constraint) async fn check_references(
+        &self,
+        child: &Table,
+        key: &ForeignKeyDescriptor,
+        events: &[Event],
+    ) -> SqlResult<()> {
+        let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
+        let types = types_of(parent, &key.referenced);
+        // Equal values are asked for once. A row has the position of its values in `wanted`, unless no parent can have them.
+        let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
+        for event in events {
+            if let EventKind::Reference { row_key, values } = &event.kind
+                && needs_parent(key, values)
+            {
+                let position = parent_values((child, parent), key, values)?.map(|values| {
+                    *positions.entry(name_of(&values, &types)).or_insert_with(|| {
+                        wanted.push(values);
+                        wanted.len() - 1
+                    })
+                });
+                rows.push((position, (row_key, values)));
+            }
+        }
+        let missing = self.missing(key, &wanted).await?;
+        let failed =
+            Vec::from_iter(rows.into_iter().filter(|(at, _)| at.is_none_or(|at| missing[at])).map(|(_, row)| row));
+        if failed.is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.remaining(child, key, &failed))
+            .await?
+            .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
+    }
+
+    /// The values of the first of these rows that still has them. A row with other values has another event.
+    async fn remaining(
+        &self,
+        child: &Table,
+        key: &ForeignKeyDescriptor,
+        rows: &[(&Bytes, &Vec<Datum>)],
+    ) -> SqlResult<Option<Vec<Datum>>> {
+        let (txn, codec) = (self.reader.txn(child.storage_id), TableCodec::new(child));
+        let (types, mut vanished) = (types_of(child, &key.columns), Vec::new());
+        for &(row_key, values) in rows {
+            if row_key.is_empty() {
+                return Ok(Some(values.clone()));
+            }
+            let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
+            match stored.map(|value| codec.decode(row_key, &value)).transpose()? {
+                Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
+                    return Ok(Some(values.clone()));
+                }
+                // An orphan from before a constraint that is NOT VALID would be taken for the row.
+                Some(_) if !key.validated || child.primary_key.is_none() => {}
+                _ => vanished.push(values.clone()),
+            }
+        }
+        // Such a row may have another key by now.
+        let mut children = self.children(child, key, &vanished)?;
+        while let Some(found) = children.next().await? {
+            if let Some(first) = found.first() {
+                return Ok(Some(at(&first.row, &key.columns)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks a group of [`EventKind::Removal`] from `parent`. NO ACTION accepts a key that the parent has again; RESTRICT does not.
+    pub(in crate::constraint) async fn check_removals(
+        &self,
+        parent: &Table,
+        (child, key): (&Table, &ForeignKeyDescriptor),
+        events: &[Event],
+    ) -> SqlResult<()> {
+        let catalog = &self.state.catalog;
+        let old = Vec::from_iter(removed_keys(events).map(|(old, _)| old.to_vec()));
+        let is_back = match events.first().map(|event| &event.kind) {
+            Some(EventKind::Removal { action: Action::Restrict, .. }) => vec![false; old.len()],
+            _ => self.present(parent, &catalog.key_within(key, parent)?, &old).await?,
+        };
+        let gone = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
+        let wanted =
+            gone.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
+        let Some(row) = self.children(child, key, &wanted)?.any(&self.state.locking).await? else { return Ok(()) };
+        let values = parent_values((child, self.parent(key)?), key, &at(&row, &key.columns))?;
+        let (child, key) = catalog.declared_key(child, key);
+        Err(referenced(child, parent, &catalog.key_within(key, parent)?, &values.unwrap_or_default()))
+    }
+}
+
+fn violation(child: &TableDescriptor, key: &ForeignKeyDescriptor, message: String, detail: String) -> SqlError {
+    SqlError::new(SqlState::FOREIGN_KEY_VIOLATION, message)
+        .with_detail(detail)
+        .with_table(&child.schema, &child.name)
+        .with_constraint(&key.name)
+}
+
+fn listed(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> String {
+    let values: Vec<String> = columns.iter().zip(values).map(|(at, v)| shown(v, &table.columns[*at])).collect();
+    format!("Key ({})=({})", names(table, columns), values.join(", "))
+}
+
+/// 23503 for a row without a parent.
+pub fn orphan(
+    child: &Arc<TableDescriptor>,
+    parent: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+    values: &[Datum],
+) -> SqlError {
+    let message =
+        format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
+    let detail = match values.iter().any(Datum::is_null) {
+        true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
+        false => format!("{} is not present in table \"{}\".", listed(child, &key.columns, values), parent.name),
+    };
+    violation(child, key, message, detail)
+}
+
+/// 23503 for a key that is gone and has children.
+pub fn referenced(
+    child: &TableDescriptor,
+    parent: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+    values: &[Datum],
+) -> SqlError {
+    let message = format!(
+        "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
+        parent.name, key.name, child.name
+    );
+    let detail =
+        format!("{} is still referenced from table \"{}\".", listed(parent, &key.referenced, values), child.name);
+    violation(child, key, message, detail)
+}

@@ -1,0 +1,205 @@
+//! Children: the rows that reference a key. One request a region finds those of many keys.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table, TableDescriptor,
+    error::{SqlResult, SqlState},
+    types::{Datum, PgType},
+};
+use kv::{OnLocked, RowLockMode, SpanOptions, Txn};
+use proto::KeyRange;
+
+use super::{at, name_of, parents::changed, removed_keys, types_of};
+use crate::{
+    codec::KeyForm,
+    constraint::{Event, Integrity},
+    read::bounds::prefix_end,
+    write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
+};
+
+/// Spans of one request.
+const SPANS_AT_ONCE: usize = 1024;
+/// Children that are fetched or locked together.
+const ROWS_AT_ONCE: usize = 1024;
+/// The same for the first request: one child is enough to refuse a statement.
+const FIRST_ROWS: usize = 64;
+
+/// The position of the index whose first columns are most of `columns`, `None` for the primary key; and how many those are.
+fn best_index(child: &TableDescriptor, columns: &[usize]) -> (Option<usize>, usize) {
+    let leading = |key: &mut dyn Iterator<Item = usize>| key.take_while(|at| columns.contains(at)).count();
+    let primary = leading(&mut child.key.iter().copied());
+    let public = child.indexes.iter().enumerate().filter(|(_, index)| index.public);
+    match public.map(|(at, index)| (leading(&mut index.columns.iter().map(|column| column.at)), at)).max() {
+        Some((width, at)) if width > primary => (Some(at), width),
+        _ => (None, primary),
+    }
+}
+
+/// Reads the children of some keys. A child is a [`Change`] without an old row.
+pub(super) struct ChildScan<'a> {
+    pub target: Arc<Target>,
+    /// A fresh snapshot, with the transaction's writes up to the start of the scan.
+    pub view: Txn,
+    key: &'a ForeignKeyDescriptor,
+    types: Vec<PgType>,
+    /// The [`name_of`] each wanted key.
+    names: BTreeSet<Bytes>,
+    /// Position in [`Target::indexes`].
+    index: Option<usize>,
+    /// All that the spans hold are children.
+    is_exact: bool,
+    is_unpublished: bool,
+    spans: VecDeque<KeyRange>,
+    /// Rows or index entries of the last request.
+    pairs: VecDeque<(Bytes, Bytes)>,
+    batch_rows: usize,
+}
+
+impl ChildScan<'_> {
+    /// The keys of the next candidates, with their values unless they come from an index.
+    async fn next_candidates(&mut self) -> SqlResult<Option<(Vec<Bytes>, Vec<Option<Bytes>>)>> {
+        while self.pairs.is_empty() {
+            if self.spans.is_empty() {
+                return Ok(None);
+            }
+            let spans = Vec::from_iter(self.spans.drain(..self.spans.len().min(SPANS_AT_ONCE)));
+            let limit = if self.is_exact { self.batch_rows } else { 0 };
+            let pages = self.view.scan_spans(&spans, SpanOptions { limit, reverse: false }).await?;
+            pages.iter().rev().filter_map(|page| page.rest.clone()).for_each(|rest| self.spans.push_front(rest));
+            self.pairs.extend(pages.into_iter().flat_map(|page| page.rows.into_pairs()));
+        }
+        let count = self.pairs.len().min(std::mem::replace(&mut self.batch_rows, ROWS_AT_ONCE));
+        let pairs = self.pairs.drain(..count);
+        Ok(Some(match self.index.map(|at| &self.target.indexes[at]) {
+            None => pairs.map(|(key, value)| (key, Some(value))).unzip(),
+            Some(index) => {
+                (pairs.map(|(key, value)| index.row_key(&key, &value)).collect::<SqlResult<_>>()?, Vec::new())
+            }
+        }))
+    }
+
+    fn child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
+        let Some(value) = value else { return Ok(None) };
+        let row = self.target.codec.decode(&old_key, &value)?;
+        let is_child = self.names.contains(&name_of(&at(&row, &self.key.columns), &self.types));
+        Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
+    }
+
+    /// The next children as the snapshot has them, perhaps none. `None` at the end.
+    pub async fn next(&mut self) -> SqlResult<Option<Vec<Change>>> {
+        let Some((keys, mut values)) = self.next_candidates().await? else { return Ok(None) };
+        if self.index.is_some() {
+            values = self.view.get_many(&keys).await?;
+        }
+        keys.into_iter()
+            .zip(values)
+            .filter_map(|(key, value)| self.child(key, value).transpose())
+            .collect::<SqlResult<_>>()
+            .map(Some)
+    }
+
+    /// The same, locked and as they are now. 40001 for a child that is newer than the transaction's one snapshot.
+    pub async fn next_locked(&mut self, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Option<Vec<Change>>> {
+        let keys = match (self.is_unpublished, self.is_exact) {
+            (true, _) => return self.next().await,
+            // The lock reads the row.
+            (false, true) => self.next_candidates().await?.map(|(keys, _)| keys),
+            (false, false) => self.next().await?.map(|rows| rows.into_iter().map(|row| row.old_key).collect()),
+        };
+        let Some(keys) = keys else { return Ok(None) };
+        self.lock(keys, locking, mode).await.map(Some)
+    }
+
+    async fn lock(&self, keys: Vec<Bytes>, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Vec<Change>> {
+        let (rows, lock) = (locking.lock(&self.view, &keys, mode, false).await?, locking.request(mode, OnLocked::Wait));
+        let mut children = Vec::with_capacity(keys.len());
+        for (key, row) in keys.into_iter().zip(rows) {
+            let value = row.value.clone();
+            children.extend(match locking.version(&self.view, &self.target.table, &key, row, &lock).await? {
+                RowVersion::Updated(key, value) => self.child(key, Some(value))?,
+                RowVersion::Unchanged => self.child(key, value)?,
+                RowVersion::Absent | RowVersion::SelfModified(_) => None,
+            });
+        }
+        Ok(children)
+    }
+
+    /// A child, if there is one. A child that another transaction is about to remove is waited for.
+    pub async fn any(mut self, locking: &RowLocking) -> SqlResult<Option<Vec<Datum>>> {
+        let lock = locking.request(RowLockMode::KeyShare, OnLocked::Wait);
+        while let Some(children) = self.next().await? {
+            for Change { old_key, row, .. } in children {
+                if self.is_unpublished {
+                    return Ok(Some(row));
+                }
+                let locked =
+                    self.view.lock_rows(std::slice::from_ref(&old_key), &lock).await?.pop().unwrap_or_default();
+                let (key, locked) = self.view.follow_row(old_key, locked, &lock).await?;
+                if let Some(child) = self.child(key, locked.value)? {
+                    return Ok(Some(child.row));
+                }
+                if locked.fate == kv::RowFate::Untraceable || locking.isolation == Isolation::Serializable {
+                    return Err(changed());
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Integrity<'_> {
+    /// The children of the old keys of [`crate::constraint::EventKind::Removal`].
+    pub(super) fn children_of_removed<'k>(
+        &self,
+        child: &Table,
+        key: &'k ForeignKeyDescriptor,
+        events: &[Event],
+    ) -> SqlResult<ChildScan<'k>> {
+        let wanted = removed_keys(events).filter_map(|(old, _)| self.of_children(child, key, old).transpose());
+        self.children(child, key, &wanted.collect::<SqlResult<Vec<_>>>()?)
+    }
+
+    /// The rows of `child` that have one of these values in the columns of `key`.
+    pub(super) fn children<'k>(
+        &self,
+        child: &Table,
+        key: &'k ForeignKeyDescriptor,
+        wanted: &[Vec<Datum>],
+    ) -> SqlResult<ChildScan<'k>> {
+        let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
+        let (index, width) = best_index(&self.state.catalog.readable_at(child, view.read_ts_taken()), &key.columns);
+        let form = index.map_or_else(|| KeyForm::primary(child), |at| target.indexes[at].form().clone());
+        let leading = form.columns()[..width].iter();
+        let places = Vec::from_iter(leading.filter_map(|(at, _)| key.columns.iter().position(|column| column == at)));
+        let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::new());
+        for values in wanted {
+            match form.key_of(&at(values, &places)) {
+                Ok(start) if starts.insert(start.clone()) => {
+                    spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
+                }
+                // No row has a key that is too long.
+                Err(error) if error.sqlstate != SqlState::PROGRAM_LIMIT_EXCEEDED => return Err(error),
+                _ => {}
+            }
+        }
+        let types = types_of(child, &key.columns);
+        Ok(ChildScan {
+            names: wanted.iter().map(|values| name_of(values, &types)).collect(),
+            is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
+            is_unpublished: self.reader.is_unpublished(child.storage_id),
+            pairs: VecDeque::new(),
+            batch_rows: FIRST_ROWS,
+            target,
+            view,
+            key,
+            types,
+            index,
+            spans,
+        })
+    }
+}

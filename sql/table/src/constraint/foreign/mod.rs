@@ -1,0 +1,169 @@
+//! FOREIGN KEY: a new child needs its parent, and the children of a key that has gone are refused, changed or deleted.
+//!
+//! Who removes a key holds its row FOR UPDATE, who adds a child holds the same row FOR KEY SHARE, until each has committed: so one
+//! of the two waits, and then sees what the other did. Children are looked for at a snapshot that is taken under the
+//! lock, parents are read as they are. A parent that somebody has not committed yet is not there, and is not waited for.
+//!
+//! A lock may go with its leader, and a child that came meanwhile leaves no trace on its parent's row: so the rows of keys that are
+//! removed are guarded, and their writes are refused without their locks.
+//!
+//! A partitioned parent is asked in all its partitions at once, and the row is locked where it is found.
+//!
+//! Children are found by an index or primary key whose first columns are the constraint's; without one the whole table is read,
+//! as in PostgreSQL.
+
+mod actions;
+mod checks;
+mod children;
+mod parents;
+
+pub use actions::Statement;
+use bytes::{Bytes, BytesMut};
+use catalog::{
+    ForeignKeyDescriptor, Table,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::{Action, Deferral},
+    types::{ColumnType, Datum, FormatSettings, PgType, text},
+};
+pub use checks::{orphan, referenced};
+pub use parents::{Parents, orphans};
+
+use super::{Event, EventKind, Integrity, RowChange};
+use crate::{
+    codec::{index::is_identical, key},
+    expression::DEFAULT_SETTINGS,
+};
+
+impl Integrity<'_> {
+    /// A table and one of its foreign keys, by their ids. `None` if either was dropped.
+    pub(super) fn foreign_key(&self, child: u32, key: u32) -> Option<(&Table, &ForeignKeyDescriptor)> {
+        let child = self.state.catalog.by_id(child)?;
+        Some((child, child.foreign_keys.iter().find(|known| known.id == key)?))
+    }
+
+    fn parent(&self, key: &ForeignKeyDescriptor) -> SqlResult<&Table> {
+        self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
+    }
+
+    /// The values that the children of a key have; `None` when it can have no children.
+    fn of_children(
+        &self,
+        child: &Table,
+        key: &ForeignKeyDescriptor,
+        values: &[Datum],
+    ) -> SqlResult<Option<Vec<Datum>>> {
+        converted(values, &types_of(self.parent(key)?, &key.referenced), &types_of(child, &key.columns))
+    }
+}
+
+/// Whether a written row gets an event for one of its foreign keys. A pending event keeps DDL off its table, even one for NULLs.
+pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
+    match old {
+        None if key.is_deferrable() => true,
+        Some(old) if key.columns.iter().all(|at| old[*at] == new[*at]) => false,
+        _ => needs_parent(key, key.columns.iter().map(|at| &new[*at])),
+    }
+}
+
+/// Whether a row with these values of the key's columns must have a parent. Under MATCH FULL some may be NULL: such a row has none.
+fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item = &'a Datum>) -> bool {
+    let nulls = values.into_iter().filter(|value| value.is_null()).count();
+    nulls == 0 || (key.match_full && nulls < key.columns.len())
+}
+
+/// The values of a constraint's columns in a row, if it has to have a parent.
+pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Datum>> {
+    Some(at(row, &key.columns)).filter(|values| needs_parent(key, values))
+}
+
+/// The values that a parent has to have; `None` when it cannot.
+pub fn parent_values(
+    (child, parent): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    values: &[Datum],
+) -> SqlResult<Option<Vec<Datum>>> {
+    if values.iter().any(Datum::is_null) {
+        return Ok(None);
+    }
+    converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
+}
+
+/// The event for a row of `table` that has lost a key which the table `child` may reference.
+pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
+    let (old, new) = match change {
+        RowChange::Insert(_) => return None,
+        RowChange::Delete(old) => (old, None),
+        // For a foreign key on this partition alone, the row is deleted.
+        RowChange::Move(old, _) if key.parent == table.id => (old, None),
+        RowChange::Update(old, new) | RowChange::Move(old, new) => (old, Some(new)),
+    };
+    // An equal value that is spelled differently counts as changed, such as citext in another case.
+    let is_kept = new.is_some_and(|new| key.referenced.iter().all(|at| is_identical(&old[*at], &new[*at])));
+    if is_kept || key.referenced.iter().any(|at| old[*at].is_null()) {
+        return None;
+    }
+    let action = if new.is_some() { key.on_update } else { key.on_delete };
+    let deferral = if action == Action::NoAction { key.deferral } else { Deferral::Never };
+    let (old, new) = (at(old, &key.referenced), new.map(|new| at(new, &key.referenced)).unwrap_or_default());
+    Some(Event { table: table.id, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
+}
+
+/// The old and the new values of each [`EventKind::Removal`].
+fn removed_keys(events: &[Event]) -> impl Iterator<Item = (&[Datum], &[Datum])> {
+    events.iter().filter_map(|event| match &event.kind {
+        EventKind::Removal { old, new, .. } => Some((&old[..], &new[..])),
+        _ => None,
+    })
+}
+
+pub(super) fn at(row: &[Datum], positions: &[usize]) -> Vec<Datum> {
+    positions.iter().map(|at| row[*at].clone()).collect()
+}
+
+fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
+    positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect()
+}
+
+/// Bytes that are the same for values that are equal.
+fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
+    let mut name = BytesMut::new();
+    for (value, pg_type) in values.iter().zip(types) {
+        key::encode(
+            value,
+            key::KeyColumn { nullable: true, ..key::KeyColumn::primary(pg_type.plain().key_type()) },
+            &mut name,
+        );
+    }
+    name.freeze()
+}
+
+/// Values as values of other types; `None` when those have no equal ones.
+fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
+    let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
+        // `character` would take such a text for equal to one that its own type tells apart.
+        let is_padded =
+            || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
+        match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
+            Ok(_) if is_padded() => Ok(None),
+            Ok(value) => Ok(Some(value)),
+            Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
+            Err(error) => Err(error),
+        }
+    };
+    values.iter().zip(from.iter().zip(to)).map(one).collect()
+}
+
+/// A value as a column of type `to` stores it. A value of another type goes by its text, so no cast rounds it.
+fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
+    if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
+        return to.fit(value.clone());
+    }
+    let out_of_range =
+        |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));
+    match (value.as_i64().filter(|_| from.is_integer()), to.pg_type) {
+        (Some(number), PgType::Int2) => number.try_into().map(Datum::Int2).map_err(out_of_range),
+        (Some(number), PgType::Int4) => number.try_into().map(Datum::Int4).map_err(out_of_range),
+        (Some(number), PgType::Int8) => Ok(Datum::Int8(number)),
+        _ => text::parse(&text::without_padding(value, from).into(), to, settings),
+    }
+}

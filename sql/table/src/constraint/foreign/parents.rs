@@ -1,0 +1,325 @@
+//! Parents: whether they are there, and that they stay.
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::PRIMARY_INDEX,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    types::Datum,
+};
+use futures::future::try_join_all;
+use kv::{LockedRow, OnLocked, RowFate, RowLock, RowLockMode, Txn};
+
+use super::{at, child_values, name_of, parent_values, types_of};
+use crate::{
+    codec::{IndexCodec, KeyForm, TableCodec},
+    constraint::{Event, EventKind, Integrity},
+    write::locking::{MAX_ROUNDS, moved_away, restless},
+};
+
+/// How a constraint finds parents.
+pub struct Parents {
+    form: KeyForm,
+    /// The secondary index it goes by; `None` for the primary key.
+    index: Option<IndexCodec>,
+    /// For each column of the form its place among the constraint's.
+    order: Vec<usize>,
+}
+
+impl Parents {
+    /// XX000 when the index is gone, which the catalog does not allow.
+    pub fn new(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<Self> {
+        let gone = || SqlError::internal(format!("constraint {} has lost its index", key.name));
+        let (form, index) = match key.index {
+            PRIMARY_INDEX => (KeyForm::primary(parent), None),
+            id => {
+                let index = parent.indexes.iter().find(|index| index.id == id).ok_or_else(gone)?;
+                let codec = IndexCodec::new(parent, index);
+                (codec.form().clone(), Some(codec))
+            }
+        };
+        let place = |(at, _): &(usize, _)| key.referenced.iter().position(|known| known == at).ok_or_else(gone);
+        let order = form.columns().iter().map(place).collect::<SqlResult<Vec<usize>>>()?;
+        Ok(Parents { form, index, order })
+    }
+
+    /// Which of these keys the parent has, as `txn` sees it.
+    pub async fn present(&self, txn: &Txn, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+        let keys = keys.iter().map(|values| self.key_of(values)).collect::<SqlResult<Vec<_>>>()?;
+        let mut found = txn.get_many(&Vec::from_iter(keys.iter().flatten().cloned())).await?.into_iter();
+        Ok(keys.iter().map(|key| key.is_some() && found.next().flatten().is_some()).collect())
+    }
+
+    /// The key with these values of the referenced columns; `None` for one that is too long to exist.
+    fn key_of(&self, values: &[Datum]) -> SqlResult<Option<Bytes>> {
+        let ordered: Vec<Datum> = self.order.iter().map(|place| values[*place].clone()).collect();
+        match self.form.key_of(&ordered) {
+            Ok(key) => Ok(Some(key)),
+            Err(error) if error.sqlstate == SqlState::PROGRAM_LIMIT_EXCEEDED => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The values of a foreign key in those `rows` of `child` that have no parent. Takes no locks. `txn` gives the reader for a storage id.
+pub async fn orphans<'t>(
+    txn: impl Fn(u32) -> &'t Txn,
+    catalog: &CatalogSnapshot,
+    (child, parent): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    rows: &[Vec<Datum>],
+) -> SqlResult<Vec<Vec<Datum>>> {
+    let mut open = Vec::new();
+    for values in rows.iter().filter_map(|row| child_values(key, row)) {
+        open.push((parent_values((child, parent), key, &values)?, values));
+    }
+    for (holder, key) in catalog.holders(key)? {
+        let wanted = Vec::from_iter(open.iter().filter_map(|(wanted, _)| wanted.clone()));
+        let mut found = Parents::new(holder, &key)?.present(txn(holder.storage_id), &wanted).await?.into_iter();
+        open.retain(|(wanted, _)| wanted.is_none() || found.next() != Some(true));
+    }
+    Ok(open.into_iter().map(|(_, values)| values).collect())
+}
+
+impl Integrity<'_> {
+    /// Which of these keys no row of the parent has. The rows of the others are locked: they keep their keys until this
+    /// transaction ends.
+    pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+        let holders = self.state.catalog.holders(key)?;
+        if let [(only, key)] = &holders[..] {
+            return self.missing_in(only, key, keys).await;
+        }
+        let present =
+            try_join_all(Vec::from_iter(holders.iter().map(|(holder, key)| self.present(holder, key, keys)))).await?;
+        let mut missing = vec![true; keys.len()];
+        for ((holder, key), present) in holders.iter().zip(present) {
+            let places = Vec::from_iter((0..keys.len()).filter(|place| present[*place]));
+            let gone =
+                self.missing_in(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone()))).await?;
+            places.into_iter().zip(gone).for_each(|(place, gone)| missing[place] = gone);
+        }
+        Ok(missing)
+    }
+
+    /// The same for one table with rows.
+    async fn missing_in(
+        &self,
+        parent: &Table,
+        key: &ForeignKeyDescriptor,
+        keys: &[Vec<Datum>],
+    ) -> SqlResult<Vec<bool>> {
+        let parents = Parents::new(parent, key)?;
+        let mut missing = vec![true; keys.len()];
+        let (mut places, mut asked) = (Vec::new(), Vec::new());
+        for (place, values) in keys.iter().enumerate() {
+            if let Some(key) = parents.key_of(values)? {
+                places.push(place);
+                asked.push(key);
+            }
+        }
+        if asked.is_empty() {
+            return Ok(missing);
+        }
+        let txn = self.reader.txn(parent.storage_id);
+        let found = if self.reader.is_unpublished(parent.storage_id) {
+            txn.get_many(&asked).await?.iter().map(Option::is_none).collect()
+        } else if self.state.plant.has(Planted::SkipParentLock) {
+            let seen = txn.at_fresh_snapshot().get_many(&asked).await?;
+            seen.iter().map(Option::is_none).collect()
+        } else {
+            match &parents.index {
+                None => self.lock_by_key(txn, &asked).await?,
+                Some(index) => {
+                    let wanted: Vec<&[Datum]> = places.iter().map(|place| keys[*place].as_slice()).collect();
+                    self.lock_by_index(txn, parent, key, index, &asked, &wanted).await?
+                }
+            }
+        };
+        for (place, is_missing) in places.into_iter().zip(found) {
+            missing[place] = is_missing;
+        }
+        Ok(missing)
+    }
+
+    /// Which of these keys the parent has now, as far as this transaction sees.
+    pub(super) async fn present(
+        &self,
+        parent: &Table,
+        key: &ForeignKeyDescriptor,
+        keys: &[Vec<Datum>],
+    ) -> SqlResult<Vec<bool>> {
+        Parents::new(parent, key)?.present(&self.newest_index_reader(parent, key)?, keys).await
+    }
+
+    /// Reads the referenced index as it is now. 40001 for a serializable transaction whose one snapshot is older than that index.
+    fn newest_index_reader(&self, parent: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Txn> {
+        let txn = self.reader.at_fresh_snapshot().txn(parent.storage_id).clone();
+        match self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken()) {
+            true => Err(SqlError::serialization("A referenced index was created since the transaction began.")),
+            false => Ok(txn),
+        }
+    }
+
+    fn key_share(&self, on_locked: OnLocked) -> RowLock {
+        self.state.locking.request(RowLockMode::KeyShare, on_locked)
+    }
+
+    fn one_snapshot(&self) -> bool {
+        self.state.locking.isolation.keeps_snapshot()
+    }
+
+    /// Locks the free parents of [`EventKind::Reference`] by their primary keys, so that their checks need no request.
+    pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
+        if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
+            return Ok(());
+        }
+        let (txn, mut keys) = (self.reader.main(), Vec::new());
+        for event in events {
+            if let EventKind::Reference { values, .. } = &event.kind
+                && let Some((child, key)) = self.foreign_key(event.table, event.constraint)
+                && let Some(parent) = self.state.catalog.by_id(key.parent)
+                && key.index == PRIMARY_INDEX
+                && parent.family.partitioned_by.is_none()
+                && !self.reader.is_unpublished(parent.storage_id)
+                && let Some(values) = parent_values((child, parent), key, values)?
+            {
+                keys.extend(
+                    Parents::new(parent, key)?.key_of(&values)?.filter(|key| self.is_known_missing(txn, key).is_none()),
+                );
+            }
+        }
+        txn.lock_rows(&keys, &self.key_share(OnLocked::Skip)).await?;
+        Ok(())
+    }
+
+    /// Whether a parent is missing, if the transaction has written it or shares its lock. Only a stronger lock can be that of a free key.
+    fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
+        let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
+        txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))
+    }
+
+    /// [`Self::lock_rows`] without asking for what is known.
+    async fn lock_by_key(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
+        let known = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
+        let asked =
+            Vec::from_iter(keys.iter().zip(&known).filter(|(_, known)| known.is_none()).map(|(key, _)| key.clone()));
+        let mut answers = self.lock_rows(txn, &asked).await?.into_iter();
+        Ok(known.into_iter().map(|known| known.or_else(|| answers.next()).unwrap_or(true)).collect())
+    }
+
+    /// Locks rows by their keys; which of them are missing. Of rows that others have locked only those that are there are waited for.
+    async fn lock_rows(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
+        let mut rows = txn.lock_rows(keys, &self.key_share(OnLocked::Skip)).await?;
+        let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
+        if !busy.is_empty() {
+            let reading = if self.one_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
+            let asked: Vec<Bytes> = busy.iter().map(|place| keys[*place].clone()).collect();
+            let seen = reading.get_many(&asked).await?;
+            let (mut there, mut wanted) = (Vec::new(), Vec::new());
+            for (place, value) in busy.into_iter().zip(seen) {
+                rows[place] = LockedRow::default();
+                if value.is_some() {
+                    there.push(place);
+                    wanted.push(keys[place].clone());
+                }
+            }
+            for (place, row) in
+                there.into_iter().zip(reading.lock_rows(&wanted, &self.key_share(OnLocked::Wait)).await?)
+            {
+                if row.fate == RowFate::Untraceable {
+                    return Err(moved_away());
+                }
+                rows[place] = row;
+            }
+        }
+        let mut missing = Vec::with_capacity(keys.len());
+        for (key, row) in keys.iter().zip(&rows) {
+            missing.push(self.is_missing(txn, key, row).await?);
+        }
+        Ok(missing)
+    }
+
+    /// In a transaction with one snapshot a parent that came later is missing, and one that went is 40001.
+    async fn is_missing(&self, txn: &Txn, key: &Bytes, row: &LockedRow) -> SqlResult<bool> {
+        if let Some(own) = txn.own(key) {
+            return Ok(own.is_none());
+        }
+        if !self.one_snapshot() || row.commit_ts <= txn.first_snapshot() {
+            return Ok(row.value.is_none());
+        }
+        match (txn.get(key).await?, &row.value) {
+            (None, _) => Ok(true),
+            (Some(_), Some(_)) => Ok(false),
+            (Some(_), None) => Err(changed()),
+        }
+    }
+
+    /// The same by entries of a unique index: they say which rows to lock, and those whether they still have the values.
+    async fn lock_by_index(
+        &self,
+        txn: &Txn,
+        parent: &Table,
+        key: &ForeignKeyDescriptor,
+        index: &IndexCodec,
+        entries: &[Bytes],
+        wanted: &[&[Datum]],
+    ) -> SqlResult<Vec<bool>> {
+        let (codec, types) = (TableCodec::new(parent), types_of(parent, &key.referenced));
+        let mut missing = vec![false; entries.len()];
+        let mut open: Vec<usize> = (0..entries.len()).collect();
+        let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
+        for _ in 0..MAX_ROUNDS {
+            let asked: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
+            let found = if is_index_newer && txn.is_serializable() {
+                // It has no newer snapshot. The entries only lead to rows, which must then be as its snapshot has them.
+                let probe = self.state.locking.request(RowLockMode::Probe, OnLocked::Wait);
+                txn.lock_rows(&asked, &probe)
+                    .await?
+                    .into_iter()
+                    .map(|entry| entry.value.map(Some).ok_or_else(changed))
+                    .collect::<SqlResult<_>>()?
+            } else if self.one_snapshot() && !is_index_newer {
+                txn.get_many(&asked).await?
+            } else {
+                self.newest_index_reader(parent, key)?.get_many(&asked).await?
+            };
+            let (mut there, mut rows) = (Vec::new(), Vec::new());
+            for (place, value) in open.drain(..).zip(found) {
+                match value {
+                    None => missing[place] = true,
+                    Some(value) => {
+                        there.push(place);
+                        rows.push(index.row_key(&entries[place], &value)?);
+                    }
+                }
+            }
+            let locked = txn.lock_rows(&rows, &self.key_share(OnLocked::Wait)).await?;
+            if is_index_newer {
+                self.state.locking.check(txn, &locked)?;
+            }
+            for ((place, row_key), row) in there.into_iter().zip(&rows).zip(locked) {
+                let values = match &row.value {
+                    Some(value) => Some(at(&codec.decode(row_key, value)?, &key.referenced)),
+                    None if row.fate == RowFate::Untraceable => return Err(moved_away()),
+                    None => None,
+                };
+                if values.is_none_or(|values| name_of(&values, &types) != name_of(wanted[place], &types)) {
+                    open.push(place);
+                }
+            }
+            if open.is_empty() {
+                return Ok(missing);
+            }
+            if self.one_snapshot() {
+                return Err(changed());
+            }
+        }
+        Err(restless())
+    }
+}
+
+/// 40001.
+pub(super) fn changed() -> SqlError {
+    SqlError::serialization("Another transaction changed a referenced row since this one began.")
+}

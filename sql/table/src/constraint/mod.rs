@@ -1,0 +1,51 @@
+//! Foreign keys and deferrable unique constraints. As in PostgreSQL, they share one queue with the AFTER triggers.
+//!
+//! ```text
+//!   written row ── queue_row ─► EventQueue ── end of the statement ─► checks, in batches
+//!                                   ▲            ├─► Deferred, until COMMIT or SET CONSTRAINTS
+//!                                   │            ├─► a trigger, which the caller fires
+//!                                   └────────────┴── an action changes the referencing rows
+//! ```
+//!
+//! The events between two triggers are one batch, because no function can tell in which order they ran.
+
+mod deferred;
+mod event;
+pub mod foreign;
+mod queue;
+pub mod unique;
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, planted::Plant};
+pub use deferred::{Deferred, Place};
+pub use event::{Event, EventKind, TriggerEvent};
+use parking_lot::Mutex;
+pub use queue::{EventQueue, RowChange, Step};
+
+use crate::{reader::Reader, spill::SpillSpace, write::RowLocking};
+
+/// What the enforcement of constraints needs of a session.
+#[derive(Clone)]
+pub struct ConstraintState {
+    /// The tables and their constraints.
+    pub catalog: Arc<CatalogSnapshot>,
+    /// How rows are locked.
+    pub locking: RowLocking,
+    /// What the transaction has deferred.
+    pub deferred: Arc<Mutex<Deferred>>,
+    /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
+    pub replica: bool,
+    /// Memory and files for events.
+    pub spill: SpillSpace,
+    /// The gateway's bug, if a test has planted one.
+    pub plant: Plant,
+}
+
+/// Enforces foreign keys and deferrable unique constraints, for one statement or at COMMIT.
+pub struct Integrity<'a> {
+    /// Reads the tables with the transaction's newest writes.
+    pub reader: &'a Reader,
+    /// Of the session.
+    pub state: &'a ConstraintState,
+}

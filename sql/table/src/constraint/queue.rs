@@ -1,0 +1,304 @@
+//! The events of one statement: how rows add them, and in which order they run.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    ForeignKeyDescriptor, Table,
+    error::{SqlError, SqlResult},
+    foreign_key::{Action, Deferral},
+    planted::Planted,
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
+
+use super::{
+    Event, EventKind, Integrity,
+    event::REFERENCE,
+    foreign::{self, Statement},
+    unique,
+};
+use crate::{
+    spill::{RecordStore, SpillSpace},
+    write::Target,
+};
+
+/// Events of one batch at most.
+const BATCH_EVENTS: usize = 4096;
+/// Up to so many events run in exactly their order. Beyond, those of one constraint run together, actions before checks.
+const ORDERED_EVENTS: usize = 32;
+
+/// What has happened to a row, with its versions in the order old, new.
+#[derive(Clone, Copy)]
+pub enum RowChange<'a> {
+    /// It was inserted.
+    Insert(&'a [Datum]),
+    /// It was updated.
+    Update(&'a [Datum], &'a [Datum]),
+    /// It was deleted.
+    Delete(&'a [Datum]),
+    /// An update has moved it to another partition, where it counts as inserted. Both versions have this table's columns.
+    Move(&'a [Datum], &'a [Datum]),
+}
+
+/// What [`Integrity::advance`] leaves to its caller.
+pub enum Step {
+    /// Lock these tables, by id, and go on with the catalog as it is then.
+    LockTables(Vec<(u32, Mode)>),
+    /// Fire the trigger of this event.
+    Trigger(Event),
+    /// Run a foreign key's action, and add the events of that statement to the same queue.
+    Action(Statement),
+}
+
+/// A written table, and the foreign keys that reference it: each with the id of its own table, the oldest first.
+struct WrittenTable {
+    target: Arc<Target>,
+    referrers: Vec<(u32, ForeignKeyDescriptor)>,
+}
+
+/// The events of one statement, first in, first out. Spills.
+pub struct EventQueue {
+    records: RecordStore,
+    /// The next record to run.
+    position: usize,
+    /// The parents of the references before this record were asked for.
+    prefetched_to: usize,
+    /// The rest of the running batch. The events of a group differ only in their values.
+    pub(super) groups: VecDeque<Vec<Event>>,
+    /// These come before the groups.
+    pub(super) actions: VecDeque<Statement>,
+    /// By id.
+    tables: BTreeMap<u32, Arc<WrittenTable>>,
+    /// The table locks that the caller was asked for.
+    locks: Vec<(u32, Mode)>,
+    is_bulk_load: bool,
+}
+
+impl EventQueue {
+    /// An empty queue.
+    pub fn new(spill: &SpillSpace) -> Self {
+        let (groups, actions, tables, locks) = Default::default();
+        let records = RecordStore::new(spill);
+        EventQueue { records, position: 0, prefetched_to: 0, groups, actions, tables, locks, is_bulk_load: false }
+    }
+
+    /// For the rows of a bulk load. Its unique constraints are checked by one scan each.
+    pub fn for_bulk_load(spill: &SpillSpace) -> Self {
+        EventQueue { is_bulk_load: true, ..EventQueue::new(spill) }
+    }
+
+    /// Appends an event. 53100 when the disk is full.
+    pub fn push(&mut self, event: &Event) -> SqlResult<()> {
+        self.records.push_with(|record| event.encode(record))
+    }
+
+    /// Nothing is left to run.
+    pub fn is_empty(&self) -> bool {
+        self.position == self.records.len() && self.groups.is_empty() && self.actions.is_empty()
+    }
+}
+
+impl Integrity<'_> {
+    /// Queues the checks and actions for a row that was just written, in the order of the names of PostgreSQL's triggers.
+    pub fn queue_row(&self, queue: &mut EventQueue, table: &Table, change: RowChange<'_>) -> SqlResult<()> {
+        if !table.is_linked() && !table.checks_new_rows() {
+            return Ok(());
+        }
+        let written = self.written_table(queue, table)?;
+        let (old, new) = match change {
+            RowChange::Insert(new) => (None, Some(new)),
+            RowChange::Update(old, new) => (Some(old), Some(new)),
+            RowChange::Delete(old) | RowChange::Move(old, _) => (Some(old), None),
+        };
+        let has_foreign_keys = !self.state.replica && !table.family.keys_disabled;
+        for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
+            let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
+            queue.push(&event)?;
+            // Nobody may have taken the row for the parent of a new child since it was locked.
+            if !self.reader.is_unpublished(table.storage_id) && !self.state.plant.has(Planted::UnguardedParent) {
+                self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
+            }
+        }
+        let Some(new) = new else { return Ok(()) };
+        let event = |constraint, deferral, kind| Event { table: table.id, constraint, deferral, kind };
+        for key in table.foreign_keys.iter().filter(|key| has_foreign_keys && foreign::needs_check(key, old, new)) {
+            let row_key = if queue.is_bulk_load { Bytes::new() } else { written.target.codec.key(new)? };
+            let values = foreign::at(new, &key.columns);
+            queue.push(&event(key.id, key.deferral, EventKind::Reference { row_key, values }))?;
+        }
+        for index in written.target.indexes.iter().filter(|index| index.descriptor.is_deferrable()) {
+            if !queue.is_bulk_load
+                && let Some(values) = unique::new_values(index, old, new)?
+            {
+                queue.push(&event(index.descriptor.id, index.descriptor.deferral, EventKind::Unique(values)))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn written_table(&self, queue: &mut EventQueue, table: &Table) -> SqlResult<Arc<WrittenTable>> {
+        if let Some(known) = queue.tables.get(&table.id) {
+            return Ok(Arc::clone(known));
+        }
+        let catalog = &self.state.catalog;
+        // The partitions of a table have its constraints, and its rows.
+        let keys = catalog.keys_on(table).into_iter().filter(|(child, _)| child.family.partitioned_by.is_none());
+        let mut referrers =
+            keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
+        referrers.sort_by_key(|(_, key)| key.id);
+        if queue.is_bulk_load {
+            for index in table.indexes.iter().filter(|index| index.is_deferrable()) {
+                let kind = EventKind::Unique(Vec::new());
+                queue.push(&Event { table: table.id, constraint: index.id, deferral: index.deferral, kind })?;
+            }
+        }
+        let written = Arc::new(WrittenTable { target: Target::of(table), referrers });
+        queue.tables.insert(table.id, Arc::clone(&written));
+        Ok(written)
+    }
+
+    /// Runs all events, for a caller that has locked the tables that they reach, and knows that no trigger fires there. 23503, 23505.
+    pub async fn enforce(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<()> {
+        while let Some(step) = self.advance(queue, settings).await? {
+            if !matches!(step, Step::LockTables(_)) {
+                return Err(SqlError::internal("a foreign key's action needs the executor"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs or defers events up to the next one that needs the caller. `None` when the queue is empty. 23503, 23505.
+    pub async fn advance(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<Option<Step>> {
+        loop {
+            if let Some(statement) = queue.actions.pop_front() {
+                return Ok(Some(Step::Action(statement)));
+            }
+            if let Some(first) = queue.groups.front().and_then(|group| group.first()) {
+                if matches!(first.kind, EventKind::Trigger(_)) {
+                    return Ok(queue.groups.pop_front().and_then(|mut group| group.pop()).map(Step::Trigger));
+                }
+                if queue.prefetched_to < queue.position && matches!(first.kind, EventKind::Reference { .. }) {
+                    Box::pin(self.prefetch(queue)).await?;
+                }
+                let group = queue.groups.pop_front().unwrap_or_default();
+                Box::pin(self.run_group(queue, group, settings)).await?;
+                continue;
+            }
+            if queue.is_empty() {
+                return Ok(None);
+            }
+            let locks = self.next_batch(queue)?;
+            if !locks.is_empty() {
+                return Ok(Some(Step::LockTables(locks)));
+            }
+        }
+    }
+
+    /// Groups the due events up to and with the next trigger. Returns the table locks that they need in addition.
+    fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
+        let (mut batch, mut trigger) = (Vec::new(), None);
+        while batch.len() < BATCH_EVENTS
+            && trigger.is_none()
+            && let Some(record) = queue.records.get(queue.position)?
+        {
+            let event = Event::decode(record)?;
+            queue.position += 1;
+            match event.kind {
+                _ if event.deferral != Deferral::Never
+                    && self.state.deferred.lock().defer(&event, &self.state.spill)? => {}
+                EventKind::Trigger(_) => trigger = Some(vec![event]),
+                _ => batch.push(event),
+            }
+        }
+        let is_ordered = batch.len() <= ORDERED_EVENTS && batch.iter().any(is_action) && !batch.iter().all(is_action);
+        let (mut groups, known) = (Vec::<Vec<Event>>::new(), queue.locks.len());
+        for event in batch {
+            let candidates = if is_ordered { 1 } else { groups.len() };
+            match groups.iter_mut().rev().take(candidates).find(|group| are_alike(&group[0], &event)) {
+                Some(group) => group.push(event),
+                None => groups.push(vec![event]),
+            }
+        }
+        groups.sort_by_key(|group| !is_ordered && !is_action(&group[0]));
+        for lock in groups.iter().flat_map(|group| self.table_locks(&group[0])) {
+            if !queue.locks.contains(&lock) {
+                queue.locks.push(lock);
+            }
+        }
+        queue.groups.extend(groups.into_iter().chain(trigger));
+        Ok(queue.locks[known..].to_vec())
+    }
+
+    /// The other tables that an event reads or writes.
+    fn table_locks(&self, event: &Event) -> Vec<(u32, Mode)> {
+        match &event.kind {
+            EventKind::Removal { child, .. } => {
+                vec![(*child, if is_action(event) { Mode::RowExclusive } else { Mode::RowShare })]
+            }
+            EventKind::Reference { .. } if let Some((_, key)) = self.foreign_key(event.table, event.constraint) => {
+                let parents = self.state.catalog.referenced_partitions(key.parent);
+                parents.into_iter().map(|parent| (parent.id, Mode::RowShare)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Asks in one round trip for the parents of several foreign keys, and in a long queue also for those behind the next triggers.
+    async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
+        let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
+        let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };
+        queue.prefetched_to = queue.records.len().min(queue.position + ahead);
+        if !is_short || queue.groups.len() == 1 {
+            return Ok(());
+        }
+        let mut later = Vec::new();
+        for at in queue.position..queue.prefetched_to {
+            if let Some(record @ [REFERENCE, ..]) = queue.records.get(at)? {
+                later.push(Event::decode(record)?);
+            }
+        }
+        later.retain(|event| queue.groups.iter().any(|group| are_alike(&group[0], event)));
+        let events = Vec::from_iter(queue.groups.iter().flatten().chain(&later));
+        self.prefetch_parents(&events).await
+    }
+
+    /// Events of constraints that were dropped meanwhile do nothing.
+    async fn run_group(&self, queue: &mut EventQueue, group: Vec<Event>, settings: &FormatSettings) -> SqlResult<()> {
+        let Some(first) = group.first() else { return Ok(()) };
+        let Some(table) = self.state.catalog.by_id(first.table) else { return Ok(()) };
+        match first.kind {
+            EventKind::Reference { .. } if let Some((_, key)) = self.foreign_key(table.id, first.constraint) => {
+                self.check_references(table, key, &group).await
+            }
+            EventKind::Removal { child, .. } if let Some((child, key)) = self.foreign_key(child, first.constraint) => {
+                match is_action(first) {
+                    true => self.run_action(queue, (child, key), group, settings).await,
+                    false => self.check_removals(table, (child, key), &group).await,
+                }
+            }
+            EventKind::Unique(_)
+                if let Some(index) = table.indexes.iter().find(|index| index.id == first.constraint) =>
+            {
+                self.check_unique(table, index, &group).await
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether an event changes rows.
+fn is_action(event: &Event) -> bool {
+    matches!(event.kind, EventKind::Removal { action: Action::Cascade | Action::SetNull | Action::SetDefault, .. })
+}
+
+fn are_alike(left: &Event, right: &Event) -> bool {
+    let shape = |event: &Event| match &event.kind {
+        EventKind::Removal { child, new, .. } => (event.table, event.constraint, Some((*child, new.len()))),
+        _ => (event.table, event.constraint, None),
+    };
+    shape(left) == shape(right)
+}

@@ -1,0 +1,192 @@
+//! UNIQUE and PRIMARY KEY constraints that may be deferred: checked when a statement ends or the transaction does, by looking.
+//!
+//! ```text
+//!   index       value 7, row a          entries as those of an index that is not unique: while a statement or a transaction
+//!               value 7, row b          runs, several rows may have one value
+//!   guard       value 7                 its lock is held by who looks whether 7 is the value of one row only
+//! ```
+//!
+//! Whoever gives a row a value looks at it later, but before its commit. First it locks the value's guard, so that of two that do the second
+//! waits for the end of the first; then it counts the value's rows at a snapshot that is taken under the lock. Rows of others that
+//! stand in the way are waited for, too: their writers may be about to remove them. The lock is written as well, without a
+//! change: if it goes with its leader, and another one has looked meanwhile, then one of the two commits cannot.
+//!
+//! Who has a value and removes it need not look. A serializable transaction has one snapshot only: what comes after it is 40001.
+
+use std::{collections::BTreeSet, ops::ControlFlow};
+
+use bytes::Bytes;
+use catalog::{
+    Table,
+    descriptor::IndexDescriptor,
+    error::{SqlError, SqlResult},
+    planted::Planted,
+    types::Datum,
+};
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};
+use proto::KeyRange;
+
+use super::{Event, EventKind, Integrity};
+use crate::{
+    codec::{IndexCodec, KeyForm},
+    read::bounds::prefix_end,
+    write::{
+        Isolation, Target,
+        locking::{MAX_ROUNDS, restless},
+        target::contains_null,
+    },
+};
+
+/// Values that one request looks at.
+const LOOKS_AT_ONCE: usize = 1024;
+
+/// An entry: its key and its value.
+type Found = (Bytes, Bytes);
+
+/// The values that a written row has got in an index, if no other row may have them.
+pub(super) fn new_values(index: &IndexCodec, old: Option<&[Datum]>, new: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
+    let (form, values) = (index.form(), values_of(&index.descriptor, new));
+    if index.descriptor.nulls_distinct && values.iter().any(Datum::is_null) {
+        return Ok(None);
+    }
+    match old {
+        Some(old) if form.key_of(&values_of(&index.descriptor, old))? == form.key_of(&values)? => Ok(None),
+        _ => Ok(Some(values)),
+    }
+}
+
+fn values_of(index: &IndexDescriptor, row: &[Datum]) -> Vec<Datum> {
+    index.columns.iter().map(|column| row[column.at].clone()).collect()
+}
+
+/// 23505 for a value that several rows have in a complete index, 23502 for a NULL in a primary key's. All of it is read.
+pub async fn all_distinct(txn: &Txn, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
+    each_violation(txn, table, index, ControlFlow::Break).await?.map_or(Ok(()), Err)
+}
+
+/// Hands each error of [`all_distinct`] to `report`, and returns what that breaks with.
+pub async fn each_violation<B>(
+    txn: &Txn,
+    table: &Table,
+    index: &IndexDescriptor,
+    mut report: impl FnMut(SqlError) -> ControlFlow<B>,
+) -> SqlResult<Option<B>> {
+    let codec = IndexCodec::new(table, index);
+    let mut scan = txn.scan(ScanOptions { range: codec.form().range(), ..Default::default() });
+    let mut before = None;
+    while let Some(page) = scan.next_page().await? {
+        for (key, _) in page.rows {
+            let values = codec.values(&key)?;
+            let error = match values.iter().position(Datum::is_null) {
+                Some(place) if index.primary => contains_null(table, codec.form().position(place)),
+                Some(_) if index.nulls_distinct => continue,
+                _ => {
+                    let value = codec.form().key_of(&values)?;
+                    if before.replace(value.clone()) != Some(value) {
+                        continue;
+                    }
+                    Target::new(Table::clone(table)).duplicate_key(&key)
+                }
+            };
+            if let ControlFlow::Break(result) = report(error) {
+                return Ok(Some(result));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether several rows have one of `values` in an index, or with `None` any value. Takes no locks.
+pub async fn has_duplicate(
+    txn: &Txn,
+    table: &Table,
+    index: &IndexDescriptor,
+    values: Option<Vec<Vec<Datum>>>,
+) -> SqlResult<bool> {
+    let Some(values) = values else {
+        return Ok(each_violation(txn, table, index, ControlFlow::Break).await?.is_some());
+    };
+    let form = KeyForm::secondary(table, index);
+    let keys = values.iter().map(|values| form.key_of(values)).collect::<SqlResult<Vec<Bytes>>>()?;
+    Ok(several(txn, &keys).await?.is_some())
+}
+
+/// The first two entries of the first of these values that has more than one.
+async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
+    for some in values.chunks(LOOKS_AT_ONCE) {
+        let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
+        while !open.is_empty() {
+            let (spans, firsts): (Vec<KeyRange>, Vec<Option<Found>>) = open.drain(..).unzip();
+            for (page, first) in
+                txn.scan_spans(&spans, SpanOptions { limit: 2, reverse: false }).await?.into_iter().zip(firsts)
+            {
+                let mut found = first.into_iter().chain(page.rows.into_pairs());
+                match (found.next(), found.next()) {
+                    (Some(first), Some(second)) => return Ok(Some([first, second])),
+                    (first, _) => open.extend(page.rest.map(|rest| (rest, first))),
+                }
+            }
+        }
+    }
+    Ok(None)
+}
+
+impl Integrity<'_> {
+    /// 23505 for a value of an index that several rows have.
+    pub(super) async fn check_unique(&self, table: &Table, index: &IndexDescriptor, events: &[Event]) -> SqlResult<()> {
+        let (codec, txn, mut keys) =
+            (IndexCodec::new(table, index), self.reader.txn(table.storage_id), BTreeSet::new());
+        for event in events {
+            match &event.kind {
+                EventKind::Unique(values) if !values.is_empty() => _ = keys.insert(codec.form().key_of(values)?),
+                _ => all_distinct(txn, table, index).await?,
+            }
+        }
+        let keys = Vec::from_iter(keys);
+        let duplicate = |key: &Bytes| Target::new(Table::clone(table)).duplicate_key(key);
+        if self.reader.is_unpublished(table.storage_id) {
+            return several(txn, &keys).await?.map_or(Ok(()), |[(key, _), _]| Err(duplicate(&key)));
+        }
+        let guards = keys.iter().map(|key| codec.guard(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+        self.meet(txn, &guards).await?;
+        let mut waited = BTreeSet::new();
+        for _ in 0..MAX_ROUNDS {
+            let reader = self.reader.at_fresh_snapshot();
+            let Some(two) = several(reader.txn(table.storage_id), &keys).await? else { return Ok(()) };
+            let others = two.iter().filter(|(key, _)| txn.own(key).is_none());
+            let others = others.map(|(key, value)| codec.row_key(key, value)).collect::<SqlResult<Vec<Bytes>>>()?;
+            if others.iter().all(|row| waited.contains(row)) {
+                return Err(duplicate(&two[0].0));
+            }
+            let locked = txn.lock_rows(&others, &self.looking(RowLockMode::KeyShare)).await?;
+            self.unseen(txn, &locked)?;
+            waited.extend(others);
+        }
+        Err(restless())
+    }
+
+    /// From now on until this transaction ends nobody else looks at these values.
+    async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
+        if self.state.plant.has(Planted::LookAlone) {
+            return Ok(());
+        }
+        let lock = RowLock { absent: true, ..self.looking(RowLockMode::Update) };
+        let locked = txn.lock_rows(guards, &lock).await?;
+        self.unseen(txn, &locked)?;
+        guards.iter().try_for_each(|guard| txn.lock(guard.clone()))?;
+        Ok(txn.make_room().await?)
+    }
+
+    fn looking(&self, mode: RowLockMode) -> RowLock {
+        self.state.locking.request(mode, OnLocked::Wait)
+    }
+
+    /// 40001 for what a serializable transaction's snapshot does not show.
+    fn unseen(&self, txn: &Txn, locked: &[LockedRow]) -> SqlResult<()> {
+        let newer = locked.iter().any(|row| row.commit_ts > txn.first_snapshot());
+        match self.state.locking.isolation == Isolation::Serializable && newer {
+            true => Err(SqlError::serialization("Another transaction wrote a unique value since this one began.")),
+            false => Ok(()),
+        }
+    }
+}

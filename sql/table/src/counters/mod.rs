@@ -1,0 +1,104 @@
+//! Cumulative statistics (PostgreSQL manual, 28.2): what the sessions of a gateway have done since the gateway started.
+//!
+//! ```text
+//!   statements ── Reader::count ──► Counters of this gateway ──┐
+//!                                   Counters of other gateways ─┴─► Totals ──► pg_stat_user_tables and its kin
+//! ```
+//!
+//! Counters live in memory, so a node that restarts begins at zero. As in PostgreSQL, work that is rolled back counts too.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use catalog::{CatalogSnapshot, error::SqlResult, system::oids};
+use dashmap::DashMap;
+use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
+
+/// What is counted, and under which oid. Messages have the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counter {
+    /// Of a table: scans of all its rows. Of an index: scans by the index.
+    Scans = 0,
+    /// Of a table: new rows.
+    Inserted = 1,
+    /// Of a table: changed rows.
+    Updated = 2,
+    /// Of a table: removed rows.
+    Deleted = 3,
+    /// Of a table: rows of all three kinds since this gateway analysed the table.
+    Unanalysed = 4,
+    /// Of a database: committed transactions.
+    Commits = 5,
+    /// Of a database: transactions that were rolled back.
+    Rollbacks = 6,
+}
+
+/// One gateway's counters.
+#[derive(Debug, Default)]
+pub struct Counters(DashMap<(u32, u32), AtomicU64>);
+
+impl Counters {
+    /// Adds to a counter.
+    pub fn add(&self, counter: Counter, oid: u32, count: u64) {
+        let key = (counter as u32, oid);
+        // Only the first count needs the map's write lock.
+        if self.0.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
+            self.0.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
+        }
+        if matches!(counter, Counter::Inserted | Counter::Updated | Counter::Deleted) {
+            self.add(Counter::Unanalysed, oid, count);
+        }
+    }
+
+    /// A counter's value.
+    pub fn get(&self, counter: Counter, oid: u32) -> u64 {
+        self.0.get(&(counter as u32, oid)).map_or(0, |value| value.load(Ordering::Relaxed))
+    }
+
+    /// Sets a counter to zero.
+    pub fn clear(&self, counter: Counter, oid: u32) {
+        self.0.remove(&(counter as u32, oid));
+    }
+
+    /// All counters, in a fixed order.
+    pub fn list(&self) -> Vec<CounterStatus> {
+        let all = BTreeMap::from_iter(self.0.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))));
+        all.into_iter().map(|((counter, oid), value)| CounterStatus { counter, oid, value }).collect()
+    }
+
+    /// Removes the counters of one database.
+    pub fn reset(&self, database: &CatalogSnapshot) {
+        let own = oids::database(database.searched().database);
+        self.0.retain(|(_, oid), _| *oid != own && database.table_with(*oid).is_none());
+    }
+
+    /// Removes the counters of dropped objects. Tables of open transactions are newer than all that `catalog` has.
+    pub fn prune(&self, catalog: &CatalogSnapshot) {
+        let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
+        let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
+        self.0.retain(|(_, oid), _| catalog.table_with(*oid).is_some() || is_new(*oid) || is_database(*oid));
+    }
+}
+
+/// The sums over the gateways that answer.
+#[derive(Debug)]
+pub struct Totals(BTreeMap<(u32, u32), u64>);
+
+impl Totals {
+    /// Asks all gateways.
+    pub async fn fetch(client: &kv::Client) -> SqlResult<Self> {
+        let (answers, mut sums) =
+            (client.ask_gateways(Body::Counters(CountersRequest::default())).await?, BTreeMap::new());
+        for status in answers.iter().flat_map(|answer| &answer.counters) {
+            *sums.entry((status.counter, status.oid)).or_default() += status.value;
+        }
+        Ok(Totals(sums))
+    }
+
+    /// One sum.
+    pub fn get(&self, counter: Counter, oid: u32) -> u64 {
+        self.0.get(&(counter as u32, oid)).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,370 @@
+//! The expressions that descriptors keep as text: defaults, checks, generated columns, and the keys and predicates of indexes. PURE.
+//!
+//! Each is analysed by itself, and reads a row through registers that are the positions of the table's columns.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, LazyLock},
+};
+
+use catalog::{
+    Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    names::{self, new_column},
+    types::{ColumnType, Datum, FormatSettings, PgType, values},
+};
+use pg::{
+    Facts, Host, Names, NoHost, Runtime, Statement, Value,
+    eval::{self, ColumnId, RowEnvironment, Scalar},
+    oid,
+    tree::{self, Expr, ExprKind, Volatility},
+};
+
+/// The table that a value is inserted into to be assigned. No table of a user is called so.
+const ASSIGNED: &str = "assigned to";
+
+/// No table of a user has this id.
+const ASSIGNED_ID: u32 = 499_999_999;
+
+/// `pg_attribute.attnum` of `tableoid`.
+const TABLE_OID: i16 = -6;
+
+/// The settings outside of a session.
+pub static DEFAULT_SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
+static DEFAULT_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
+
+/// Computes the expressions whose values may depend on a session.
+pub trait Evaluator {
+    /// The value of an expression over a row.
+    fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value>;
+}
+
+/// An evaluator that a future may hold.
+pub type SharedEvaluator<'a> = &'a (dyn Evaluator + Sync);
+
+/// Knows the user, the time and the formats. A function that asks the session is 0A000.
+impl Evaluator for FormatSettings {
+    fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
+        let mut facts = values::facts(self, self.now_us);
+        if !facts.user.has_search_path {
+            facts.schemas.clone_from(&expression.body_path);
+        }
+        expression.compute(registers, &facts, &NoHost)
+    }
+}
+
+impl Evaluator for Runtime<'_> {
+    fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
+        expression.compute(registers, self.facts, self.host())
+    }
+}
+
+impl<E: Evaluator + ?Sized> Evaluator for &E {
+    fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
+        (**self).evaluate(expression, registers)
+    }
+}
+
+/// An analysed expression over one row of a table, or over none.
+pub struct Expression {
+    scalar: Scalar,
+    names: Arc<Names>,
+    /// The columns that it reads, by ascending position.
+    reads: Vec<(usize, ColumnType)>,
+    gives: ColumnType,
+    /// The search path of the bodies of its functions, where no session computes it.
+    body_path: Vec<String>,
+    volatility: Volatility,
+    calls_users: bool,
+    /// It needs no [`Evaluator`].
+    is_self_contained: bool,
+}
+
+impl fmt::Debug for Expression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.scalar.fmt(f)
+    }
+}
+
+/// Analyses a statement around a bound expression.
+fn analysed(sql: &str, mut names: Names) -> SqlResult<Statement> {
+    let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
+    names.add_aliases(sql)?;
+    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &pg::Facts::without_path().with_markers(sql))?)
+}
+
+fn select(text: &str, table: &TableDescriptor) -> String {
+    format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name))
+}
+
+fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
+    let (oid, type_mod) = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
+    let pg_type = PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
+    Ok(ColumnType { pg_type, type_mod })
+}
+
+impl Expression {
+    /// `query` gives one value, of the row of `table`. It is assigned to `column`.
+    fn new(
+        query: String,
+        callable: &Callable,
+        table: Option<&TableDescriptor>,
+        column: Option<&ColumnDescriptor>,
+    ) -> SqlResult<Self> {
+        let (mut names, mut sql) = (callable.names()?, query);
+        if let Some(table) = table {
+            let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
+            names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
+            names::add_collations(&mut names, table);
+        }
+        if let Some(column) = column {
+            names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
+            sql = format!("INSERT INTO public.{} {sql}", quoted(ASSIGNED));
+        }
+        callable.add_relations(&mut names)?;
+        let statement = analysed(&sql, names)?;
+        let gives = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
+        statement.recall_functions();
+        let (mut expr, mut reads) = (only_value(&statement)?, BTreeMap::new());
+        let volatility = match statement.is_volatile() {
+            true => Volatility::Volatile,
+            false if is_immutable(&expr) => Volatility::Immutable,
+            false => Volatility::Stable,
+        };
+        let checks_domain =
+            expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::CoerceToDomain(..)).then_some(())).is_some();
+        let calls_users = statement.calls_users();
+        let mut bound = Ok(());
+        expr.each_mut(0, &mut |part, _| {
+            bind_column(part, table, &mut reads).map_err(|error| bound = Err(error)).unwrap_or(true)
+        });
+        bound?;
+        let mut expression = Expression {
+            scalar: Scalar::new(expr),
+            names: Arc::clone(statement.names()),
+            reads: reads.into_iter().collect(),
+            gives,
+            body_path: callable.body_path(),
+            volatility,
+            calls_users,
+            is_self_contained: volatility == Volatility::Immutable
+                && !statement.is_mutable()
+                && !calls_users
+                && !checks_domain,
+        };
+        if expression.is_self_contained {
+            expression.scalar = Scalar::new(expression.folded(pg::fold::expression));
+        }
+        Ok(expression)
+    }
+
+    /// A column's DEFAULT: the value that its assignment makes.
+    pub fn default(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Self> {
+        Self::new(format!("VALUES ({text})"), callable, None, Some(column)).map_err(|error| match error.sqlstate {
+            SqlState::DATATYPE_MISMATCH => {
+                let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
+                SqlError::new(error.sqlstate, message).with_hint("You will need to rewrite or cast the expression.")
+            }
+            _ => error,
+        })
+    }
+
+    /// A CHECK over a table's rows. 42804 for an expression that is no condition.
+    pub fn check(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
+        let expression = Self::computed(text, table)?;
+        if expression.gives.pg_type != PgType::Bool {
+            let message =
+                format!("argument of CHECK must be type boolean, not type {}", expression.gives.pg_type.sql_name());
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        Ok(expression)
+    }
+
+    /// A value made of a table's row, of whatever type it is.
+    pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
+        Self::new(select(text, table), &table.family.callable, Some(table), None)
+    }
+
+    /// The type of an expression over a table's rows that may call functions of users, and whether a function in it is not IMMUTABLE.
+    pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
+        let sql = select(text, table);
+        let statement = analysed(&sql, Arc::unwrap_or_clone(names::of(&sql, catalog)?))?;
+        Ok((result_type(&statement)?, statement.is_mutable()))
+    }
+
+    /// The type of its values.
+    pub fn gives(&self) -> ColumnType {
+        self.gives
+    }
+
+    /// A value made of a table's row, as an assignment to `column` makes it fit. 42804 when none does.
+    pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
+        Self::new(select(text, table), &table.family.callable, Some(table), Some(column))
+    }
+
+    /// The tree after a function of [`pg::fold`]. If that fails, the error is left to the row that meets it.
+    pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
+        let (expr, facts) = (self.scalar.expr(), Facts { schemas: self.body_path.clone(), ..Facts::default() });
+        fold(expr.clone(), None, &Runtime::new(&facts, &self.names, &NoHost)).unwrap_or_else(|_| expr.clone())
+    }
+
+    /// The types, functions and relations that it names.
+    pub fn names(&self) -> &Arc<Names> {
+        &self.names
+    }
+
+    /// It calls a function that a user has written.
+    pub fn calls_users(&self) -> bool {
+        self.calls_users
+    }
+
+    /// It gives another value each time.
+    pub fn is_volatile(&self) -> bool {
+        self.volatility == Volatility::Volatile
+    }
+
+    /// Its value depends on the row alone, as far as its functions are declared truthfully.
+    pub fn is_immutable(&self) -> bool {
+        self.volatility == Volatility::Immutable
+    }
+
+    /// Positions of the columns that it reads.
+    pub fn columns(&self) -> impl Iterator<Item = usize> {
+        self.reads.iter().map(|(at, _)| *at)
+    }
+
+    /// The position of the column that it is, unchanged.
+    pub fn as_column(&self) -> Option<usize> {
+        eval::as_column(self.scalar.expr()).map(|column| column.index()).filter(|at| self.reads == [(*at, self.gives)])
+    }
+
+    /// Its value for a row in the descriptor's column order.
+    pub fn eval(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Datum> {
+        if let Some(at) = self.as_column() {
+            return Ok(row[at].clone());
+        }
+        let mut registers = Vec::with_capacity(self.reads.last().map_or(0, |(at, _)| at + 1));
+        for (at, column_type) in &self.reads {
+            registers.resize_with(*at, || Value::Null);
+            registers.push(values::value(&row[*at], *column_type)?);
+        }
+        let value = match self.is_self_contained {
+            true => self.compute(&registers, &DEFAULT_FACTS, &NoHost)?,
+            false => evaluator.evaluate(self, &registers)?,
+        };
+        values::datum(value, self.gives)
+    }
+
+    fn compute(&self, registers: &[Value], facts: &Facts, host: &dyn Host) -> SqlResult<Value> {
+        let runtime = Runtime::new(facts, &self.names, host);
+        Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
+    }
+}
+
+/// The one value that a statement selects or inserts, over the columns of its table.
+fn only_value(statement: &Statement) -> SqlResult<Expr> {
+    let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
+    let query = statement.query();
+    let mut expr = first(query).ok_or_else(|| SqlError::internal("an expression without a value"))?;
+    if let Some(selected) = query.relations.first().and_then(|relation| first(relation.subquery.as_deref()?)) {
+        expr.each_mut(0, &mut |part, _| {
+            let is_column = matches!(part.kind, ExprKind::Var(_));
+            if is_column {
+                part.clone_from(&selected);
+            }
+            is_column
+        });
+    }
+    Ok(expr)
+}
+
+/// Replaces a column by its register, and notes it in `reads`. `false` for any other node. 0A000 for what needs more than one row.
+fn bind_column(
+    expr: &mut Expr,
+    table: Option<&TableDescriptor>,
+    reads: &mut BTreeMap<usize, ColumnType>,
+) -> SqlResult<bool> {
+    let mut register = |(at, column): (usize, &ColumnDescriptor), type_oid: u32| {
+        reads.insert(at, column.column_type);
+        eval::column(ColumnId(at as u32), type_oid, column.column_type.type_mod)
+    };
+    match (&expr.kind, table) {
+        (ExprKind::Var(var), Some(table)) if var.attnum == TABLE_OID => {
+            expr.kind = ExprKind::Const(Value::Oid(pg::oids::oid_of(table.id)))
+        }
+        (ExprKind::Var(var), Some(table)) if var.attnum == 0 => {
+            let fields = table.visible().map(|column| register(column, column.1.column_type.pg_type.oid())).collect();
+            *expr = eval::named_row(table.visible().map(|(_, column)| column.name.clone()).collect(), fields, expr.ty);
+        }
+        (ExprKind::Var(var), Some(table)) => {
+            let column = usize::try_from(var.attnum - 1).ok().and_then(|at| table.visible().nth(at));
+            *expr = register(
+                column.ok_or_else(|| SqlError::unsupported("a system column in an expression of a table"))?,
+                expr.ty,
+            );
+        }
+        (ExprKind::SubLink(_) | ExprKind::Agg(_) | ExprKind::Window(_), _) => {
+            return Err(SqlError::unsupported(
+                "a subquery, an aggregate or a window function in an expression of a table",
+            ));
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+fn is_immutable(expr: &Expr) -> bool {
+    // The text forms of these types depend on no setting.
+    const FIXED: [u32; 10] = [
+        oid::TEXT,
+        oid::VARCHAR,
+        oid::BOOL,
+        oid::INT2,
+        oid::INT4,
+        oid::INT8,
+        oid::NUMERIC,
+        oid::UUID,
+        oid::JSON,
+        oid::JSONB,
+    ];
+    let is_declared =
+        |function: u32| tree::function(function).is_some_and(|known| known.volatility == Volatility::Immutable);
+    let own = match &expr.kind {
+        ExprKind::Func(call) => is_declared(call.oid),
+        ExprKind::ScalarArrayOp { func, .. } => is_declared(*func),
+        ExprKind::CoerceViaIo(inner, ..) => FIXED.contains(&inner.ty) && FIXED.contains(&expr.ty),
+        ExprKind::Var(var) => var.attnum > 0,
+        ExprKind::SqlValue(_) => false,
+        _ => true,
+    };
+    own && expr.children().into_iter().all(is_immutable)
+}
+
+/// A compiled CHECK constraint.
+#[derive(Clone, Debug)]
+pub struct Check {
+    /// Its name.
+    pub name: String,
+    condition: Arc<SqlResult<Expression>>,
+}
+
+impl Check {
+    /// For rows of `table`. If the condition does not compile, each row gets that error.
+    pub fn new(table: &TableDescriptor, check: &CheckDescriptor) -> Self {
+        Check { name: check.name.clone(), condition: Arc::new(Expression::check(&check.expr, table)) }
+    }
+
+    /// It is not false for the row.
+    pub fn holds(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
+        let condition = (*self.condition).as_ref().map_err(SqlError::clone)?;
+        Ok(condition.eval(row, evaluator)? != Datum::Bool(false))
+    }
+
+    /// It calls a volatile function of a user, which sees the earlier rows of a statement.
+    pub fn sees_writes(&self) -> bool {
+        (*self.condition).as_ref().is_ok_and(|condition| condition.calls_users() && condition.is_volatile())
+    }
+}

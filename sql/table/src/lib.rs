@@ -1,0 +1,23 @@
+//! Tables over a `kv` transaction: their keys and rows as bytes, reads, writes, constraints, statistics and spill files.
+//!
+//! ```text
+//!   the executor, key plans, COPY, DDL ─┬─► read ───────────────┬─► codec ─► kv, through a reader::Reader
+//!                                       └─► write ─► constraint ┘
+//! ```
+//!
+//! [`expression`] compiles what a table stores: defaults, checks, generated columns and index keys. [`statistics`] samples tables
+//! for the planner. [`spill`] is the node's memory pool with its temporary files, and [`memory`] guards the process's limit.
+//!
+//! Not here: plans, the choice of an index, sessions, DataFusion.
+
+pub mod codec;
+pub mod constraint;
+pub mod counters;
+pub mod descriptor_cache;
+pub mod expression;
+pub mod memory;
+pub mod read;
+pub mod reader;
+pub mod spill;
+pub mod statistics;
+pub mod write;

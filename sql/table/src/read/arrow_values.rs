@@ -1,0 +1,64 @@
+//! Whole Arrow columns to values and back. `catalog::types::arrow` says which Arrow type holds which column type. PURE.
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray},
+    datatypes::{DataType, Decimal128Type, Float64Type, Int32Type, Int64Type},
+};
+use catalog::{
+    error::SqlResult,
+    types::{
+        ColumnType, PgType,
+        arrow::{ColumnBuilder, datum_at},
+        values,
+    },
+};
+use pg::{Numeric, Value};
+
+/// Labels of an enum that are remembered within a column. They are searched one by one.
+const MAX_LABELS: usize = 32;
+
+/// The values of a column of this type.
+pub fn values_of(column: &ArrayRef, of: ColumnType) -> SqlResult<Vec<Value>> {
+    fn each<T>(cells: impl IntoIterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> SqlResult<Vec<Value>> {
+        Ok(cells.into_iter().map(|cell| cell.map_or(Value::Null, &value)).collect())
+    }
+    match *column.data_type() {
+        DataType::Int32 => each(column.as_primitive::<Int32Type>(), Value::Int4),
+        DataType::Int64 => each(column.as_primitive::<Int64Type>(), Value::Int8),
+        DataType::Float64 => each(column.as_primitive::<Float64Type>(), Value::Float8),
+        DataType::Decimal128(_, scale @ 0..) => each(column.as_primitive::<Decimal128Type>(), |mantissa| {
+            Value::Numeric(Numeric::from_decimal(mantissa, scale.unsigned_abs().into()))
+        }),
+        DataType::Utf8 if of.pg_type != PgType::Bpchar => {
+            each(column.as_string::<i32>(), |text| Value::Text(text.to_owned()))
+        }
+        DataType::Binary if of.is_opaque() => opaque_values(column, of.pg_type),
+        _ => (0..column.len()).map(|row| values::value(&datum_at(column, row)?, of)).collect(),
+    }
+}
+
+fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
+    let (mut labels, is_enum) = (Vec::<(&[u8], Value)>::new(), pg_type.row().category == 'E');
+    let each = column.as_binary::<i32>().iter().map(|cell| {
+        let Some(bytes) = cell else { return Ok(Value::Null) };
+        if let Some(text) = values::stored_text(bytes, pg_type) {
+            return Ok(Value::Text(text.to_owned()));
+        }
+        if let Some((_, value)) = labels.iter().find(|(label, _)| *label == bytes) {
+            return Ok(value.clone());
+        }
+        let value = values::opaque_value(bytes, pg_type)?;
+        labels.extend((is_enum && labels.len() < MAX_LABELS).then(|| (bytes, value.clone())));
+        Ok(value)
+    });
+    each.collect()
+}
+
+/// One column of the values of all chunks. 0A000 for a numeric that the type's decimals cannot hold.
+pub fn column_of(chunks: impl IntoIterator<Item = SqlResult<Vec<Value>>>, of: ColumnType) -> SqlResult<ArrayRef> {
+    let mut builder = ColumnBuilder::stored(of, 0);
+    for chunk in chunks {
+        chunk?.into_iter().try_for_each(|value| builder.push(&values::datum(value, of)?))?;
+    }
+    Ok(builder.finish())
+}

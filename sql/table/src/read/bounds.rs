@@ -1,0 +1,136 @@
+//! Ranges of keys from the bounds of one column. PURE.
+
+use bytes::{Bytes, BytesMut};
+use catalog::types::Datum;
+use proto::KeyRange;
+
+use crate::codec::key::KeyColumn;
+
+/// Most points or ranges that IN lists may multiply to; beyond, the last list bounds nothing.
+pub const MAX_SPANS: usize = 1024;
+
+/// The keys to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Spans {
+    /// These keys, in key order, each once.
+    Points(Vec<Bytes>),
+    /// All keys of these ranges, in key order, not overlapping.
+    Ranges(Vec<KeyRange>),
+}
+
+/// A value beside the range of the column's type.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Fitted {
+    /// A value of the column's type.
+    Value(Datum),
+    /// Above all values of the type.
+    Above,
+    /// Below all values of the type.
+    Below,
+    /// NULL: no row compares with it.
+    Nothing,
+}
+
+/// The key range of a prefix and the bounds of the column behind it, each with whether it belongs to the range; `None` when it is
+/// empty. With a bound no NULL is in it.
+pub fn range(
+    prefix: &Bytes,
+    lower: &Option<(Fitted, bool)>,
+    upper: &Option<(Fitted, bool)>,
+    column: KeyColumn,
+) -> Option<KeyRange> {
+    let with = |datum: &Datum| {
+        let mut key = BytesMut::from(&prefix[..]);
+        crate::codec::key::encode(datum, column, &mut key);
+        key.freeze()
+    };
+    let bounded = lower.is_some() || upper.is_some();
+    let values = if column.nullable && bounded { column.values_behind(prefix) } else { prefix.clone() };
+    // Where the greatest come first the bounds change sides.
+    let (first, last) = if column.descending { (upper, lower) } else { (lower, upper) };
+    let open = |fitted: &Fitted, at_start: bool| match fitted {
+        Fitted::Below => at_start != column.descending,
+        Fitted::Above => at_start == column.descending,
+        _ => false,
+    };
+    let start = match first {
+        None => values.clone(),
+        Some((Fitted::Value(value), true)) => with(value),
+        Some((Fitted::Value(value), false)) => prefix_end(&with(value)),
+        Some((other, _)) if open(other, true) => values.clone(),
+        Some(_) => return None,
+    };
+    let end = match last {
+        None => prefix_end(&values),
+        Some((Fitted::Value(value), true)) => prefix_end(&with(value)),
+        Some((Fitted::Value(value), false)) => with(value),
+        Some((other, _)) if open(other, false) => prefix_end(&values),
+        Some(_) => return None,
+    };
+    (end.is_empty() || start < end).then(|| KeyRange::new(start, end))
+}
+
+/// The first key behind all keys that start with `prefix`; empty when there is none.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = BytesMut::from(prefix);
+    while let Some(last) = end.last_mut() {
+        if *last < u8::MAX {
+            *last += 1;
+            return end.freeze();
+        }
+        end.truncate(end.len() - 1);
+    }
+    Bytes::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::types::PgType;
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_prefix_is_behind_all_its_keys() {
+        assert_eq!(prefix_end(b"a\xff"), Bytes::from_static(b"b"));
+        assert_eq!(prefix_end(b"\xff\xff"), Bytes::new());
+    }
+
+    #[test]
+    fn integers_beyond_the_columns_type_bound_nothing_or_everything() {
+        let prefix = Bytes::from_static(b"p");
+        let above = Some((Fitted::Above, true));
+        let column = KeyColumn::primary(PgType::Int4);
+        assert_eq!(range(&prefix, &above, &None, column), None);
+        let whole = KeyRange::new(prefix.clone(), prefix_end(&prefix));
+        assert_eq!(range(&prefix, &None, &above, column), Some(whole.clone()));
+        let falling = KeyColumn { descending: true, ..column };
+        assert_eq!(range(&prefix, &above, &None, falling), None);
+        assert_eq!(range(&prefix, &None, &above, falling), Some(whole));
+    }
+
+    #[test]
+    fn ranges_hold_the_values_between_their_bounds_and_no_null() {
+        let prefix = Bytes::from_static(b"p");
+        let key = |datum: &Datum, column: KeyColumn| {
+            let mut key = BytesMut::from(&prefix[..]);
+            crate::codec::key::encode(datum, column, &mut key);
+            key.freeze()
+        };
+        for flags in 0..4 {
+            let (descending, nulls_first) = (flags & 1 == 1, flags & 2 == 2);
+            let column = KeyColumn { pg_type: PgType::Int4, nullable: true, descending, nulls_first };
+            let bound = |value: i32, inclusive: bool| Some((Fitted::Value(Datum::Int4(value)), inclusive));
+            let holds = |lower: &Option<(Fitted, bool)>, upper: &Option<(Fitted, bool)>| {
+                let range = range(&prefix, lower, upper, column).unwrap();
+                let inside: Vec<i32> =
+                    (0..6).filter(|value| range.contains(&key(&Datum::Int4(*value), column))).collect();
+                assert_eq!(range.contains(&key(&Datum::Null, column)), lower.is_none() && upper.is_none());
+                inside
+            };
+            assert_eq!(holds(&bound(2, true), &bound(4, false)), [2, 3]);
+            assert_eq!(holds(&bound(2, false), &None), [3, 4, 5]);
+            assert_eq!(holds(&None, &bound(2, true)), [0, 1, 2]);
+            assert_eq!(holds(&None, &None), [0, 1, 2, 3, 4, 5]);
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Cursors over keys or ranges of one index. Many cursors share their requests.
+//!
+//! ```text
+//!   keys ──── get ───► entries ─┐
+//!   ranges ── scan ──► pages ───┴─ of a secondary index: get ──► rows
+//! ```
+//!
+//! A cursor never waits: when it has nothing at hand, its owner calls [`IndexRead::fill`]. Each batch is larger than the one before.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use catalog::error::SqlResult;
+use futures::future::BoxFuture;
+use kv::{SpanOptions, SpanPage, Txn};
+use proto::KeyRange;
+use smallvec::SmallVec;
+
+use crate::codec::IndexCodec;
+
+/// The first batch of a reader that wants all rows.
+pub const FIRST_BATCH_ROWS: usize = 256;
+/// A batch has so many times the rows of the one before,
+const BATCH_GROWTH: usize = 4;
+/// up to this. The stores also bound a page's bytes.
+const MAX_BATCH_ROWS: usize = 8192;
+/// Keys, and also spans, of one call at most.
+const MAX_KEYS: usize = 1024;
+/// Bytes that a read by keys should bring at most, by the width of the rows before.
+const GET_BYTES: usize = 4 << 20;
+
+/// What a cursor has at hand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step<'a> {
+    /// A key with its value.
+    Row(&'a [u8], &'a [u8]),
+    /// Nothing before [`IndexRead::fill`].
+    Pending,
+    /// It has given all rows.
+    End,
+}
+
+/// A position in some spans of an index. The default has no rows.
+#[derive(Default)]
+pub struct IndexCursor {
+    /// Not read yet, in the order of the scan; like `ranges`.
+    keys: VecDeque<Bytes>,
+    ranges: VecDeque<KeyRange>,
+    /// Of the ranges that were begun.
+    pages: VecDeque<SpanPage>,
+    /// In the first page.
+    offset: usize,
+    /// What was read by keys, and how much of it was given.
+    rows: SmallVec<[(Bytes, Bytes); 1]>,
+    given: usize,
+    /// The pages hold entries whose rows are to be fetched.
+    fetches_rows: bool,
+    batch_rows: usize,
+    /// The read of the first page's rest.
+    ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
+}
+
+impl IndexCursor {
+    /// Over whole keys, in the given order. The first batch has up to `rows` rows.
+    pub fn of_keys(keys: Vec<Bytes>, rows: usize) -> Self {
+        IndexCursor { keys: keys.into(), batch_rows: rows.clamp(1, MAX_BATCH_ROWS), ..IndexCursor::default() }
+    }
+
+    /// The same over ranges.
+    pub fn of_ranges(ranges: Vec<KeyRange>, rows: usize) -> Self {
+        IndexCursor { ranges: ranges.into(), ..IndexCursor::of_keys(Vec::new(), rows) }
+    }
+
+    /// Takes the next row.
+    #[inline]
+    pub fn step(&mut self) -> Step<'_> {
+        if self.given < self.rows.len() {
+            let (key, value) = &self.rows[self.given];
+            self.given += 1;
+            return Step::Row(key, value);
+        }
+        if self.has_entry() && !self.fetches_rows {
+            return self.entry().map_or(Step::End, |(key, value)| Step::Row(key, value));
+        }
+        if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
+    }
+
+    /// Drops the ranges that have ended. Whether the first page then has an entry left.
+    #[inline]
+    fn has_entry(&mut self) -> bool {
+        while let Some(page) = self.pages.front() {
+            if self.offset < page.rows.buffer().len() || page.rest.is_some() {
+                return self.offset < page.rows.buffer().len();
+            }
+            self.pages.pop_front();
+            self.offset = 0;
+        }
+        false
+    }
+
+    #[inline]
+    fn entry(&mut self) -> Option<(&[u8], &[u8])> {
+        self.pages.front()?.rows.read(&mut self.offset)
+    }
+
+    /// Puts new pages before the others. Ranges at their end that have brought nothing are asked together again.
+    fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
+        self.offset = 0;
+        for page in pages.rev() {
+            match page.rest {
+                None if page.rows.is_empty() => {}
+                Some(rest) if page.rows.is_empty() && self.pages.is_empty() => self.ranges.push_front(rest),
+                _ => self.pages.push_front(page),
+            }
+        }
+    }
+}
+
+/// How the cursors of one scan are read.
+#[derive(Clone, Copy)]
+pub struct IndexRead<'a> {
+    /// A statement's view.
+    pub txn: &'a Txn,
+    /// The cursors go through this secondary index and give the rows of its entries. `None`: they give what their keys hold.
+    pub rows_of: Option<&'a IndexCodec>,
+    /// Each range is read from its end.
+    pub reverse: bool,
+}
+
+/// Keys to get, each with the position of its cursor.
+#[derive(Default)]
+struct KeyBatch {
+    keys: SmallVec<[Bytes; 4]>,
+    owners: SmallVec<[usize; 4]>,
+    /// Row keys are cut from this buffer.
+    buffer: BytesMut,
+}
+
+impl KeyBatch {
+    fn push_row_of(&mut self, owner: usize, index: &IndexCodec, (key, value): (&[u8], &[u8])) -> SqlResult<()> {
+        const BUFFER_BYTES: usize = 1024;
+        if self.buffer.capacity() < key.len() + value.len() {
+            self.buffer = BytesMut::with_capacity(BUFFER_BYTES);
+        }
+        index.append_row_key(key, value, &mut self.buffer)?;
+        self.keys.push(self.buffer.split().freeze());
+        self.owners.push(owner);
+        Ok(())
+    }
+
+    async fn get(self, txn: &Txn) -> SqlResult<impl Iterator<Item = ((usize, Bytes), Option<Bytes>)> + use<>> {
+        let values: SmallVec<[Option<Bytes>; 1]> = match &self.keys[..] {
+            [] => SmallVec::new(),
+            [key] => [txn.get(key).await?].into(),
+            keys => Box::pin(txn.get_many(keys)).await?.into(),
+        };
+        Ok(self.owners.into_iter().zip(self.keys).zip(values))
+    }
+}
+
+impl IndexRead<'_> {
+    /// Reads on for the first cursor, which is pending, and for as many of the others as fit the same requests.
+    /// `row_bytes` carries the average width of the rows from call to call; it begins as 0. XX001 for an entry without a row.
+    pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
+        let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
+        let mut batch = KeyBatch::default();
+        if cursors[0].keys.is_empty() {
+            if !cursors[0].has_entry() {
+                self.read_pages(cursors).await?;
+            }
+            if let Some(index) = self.rows_of {
+                take_entries(cursors, index, most_keys, &mut batch)?;
+            }
+        } else {
+            for (owner, cursor) in
+                cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.given == cursor.rows.len())
+            {
+                let count = cursor.keys.len().min(cursor.batch_rows).min(most_keys - batch.keys.len());
+                batch.keys.extend(cursor.keys.drain(..count));
+                batch.owners.resize(batch.keys.len(), owner);
+            }
+            if let Some(index) = self.rows_of {
+                for ((owner, key), value) in std::mem::take(&mut batch).get(self.txn).await? {
+                    value.map_or(Ok(()), |value| batch.push_row_of(owner, index, (&key, &value)))?;
+                }
+            }
+        }
+        let first = &mut cursors[0];
+        (first.batch_rows, first.given) = (MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH), 0);
+        first.rows.clear();
+        let (mut count, mut bytes) = (0, 0);
+        for ((owner, key), value) in batch.get(self.txn).await? {
+            match (value, self.rows_of) {
+                (Some(value), _) => {
+                    (count, bytes) = (count + 1, bytes + key.len() + value.len());
+                    cursors[owner].rows.push((key, value));
+                }
+                // The transaction may have removed a newer version of the row than its snapshot has the entry of.
+                (None, Some(index)) if self.txn.write_count() == 0 => return Err(index.dangling()),
+                (None, _) => {}
+            }
+        }
+        *row_bytes = bytes.checked_div(count).unwrap_or(*row_bytes);
+        Ok(())
+    }
+
+    /// Reads pages for the cursors that have none.
+    async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
+        let options = SpanOptions { limit: cursors[0].batch_rows, reverse: self.reverse };
+        let first = &mut cursors[0];
+        if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
+            let pages = match first.ahead.take() {
+                Some(ahead) => ahead.await?,
+                None => self.txn.scan_spans(&[rest], options).await?,
+            };
+            // A serializable transaction would answer for rows that it may never ask for.
+            if let [SpanPage { rows, rest: Some(rest) }] = &pages[..]
+                && options.limit == MAX_BATCH_ROWS
+                && !rows.is_empty()
+                && !self.txn.is_serializable()
+            {
+                first.ahead = Some(self.txn.scan_span_ahead(rest.clone(), options));
+            }
+            first.accept(pages.into_iter());
+            return Ok(());
+        }
+        let (mut spans, mut counts) = (SmallVec::<[KeyRange; 1]>::new(), SmallVec::<[usize; 2]>::new());
+        for cursor in cursors.iter_mut() {
+            let room = if cursor.pages.is_empty() { MAX_KEYS - spans.len() } else { 0 };
+            let count = cursor.ranges.len().min(cursor.batch_rows).min(room);
+            spans.extend(cursor.ranges.drain(..count));
+            counts.push(count);
+        }
+        let mut pages = self.txn.scan_spans(&spans, options).await?;
+        for (cursor, count) in cursors.iter_mut().zip(counts).rev().filter(|(_, count)| *count > 0) {
+            cursor.fetches_rows = self.rows_of.is_some();
+            cursor.accept(pages.drain(pages.len() - count..));
+        }
+        Ok(())
+    }
+}
+
+/// Moves the next entries of the cursors that have no row at hand to `batch`, as row keys.
+fn take_entries(
+    cursors: &mut [IndexCursor],
+    index: &IndexCodec,
+    most_keys: usize,
+    batch: &mut KeyBatch,
+) -> SqlResult<()> {
+    for (owner, cursor) in cursors.iter_mut().enumerate().filter(|(_, cursor)| cursor.given == cursor.rows.len()) {
+        let end = most_keys.min(batch.keys.len() + cursor.batch_rows);
+        while batch.keys.len() < end
+            && cursor.has_entry()
+            && let Some(entry) = cursor.entry()
+        {
+            batch.push_row_of(owner, index, entry)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,7 @@
+//! Reading tables: ranges of keys, cursors for the executor, and Arrow batches for scans that the stores run.
+
+pub mod arrow_values;
+pub mod bounds;
+pub mod cursor;
+pub mod rows;
+pub mod scan_spec;

@@ -1,0 +1,147 @@
+//! Keys and values to Arrow batches.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{Array, RecordBatch, RecordBatchOptions},
+    datatypes::{Schema, SchemaRef},
+};
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult},
+    types::{
+        ColumnType, Datum,
+        arrow::{ColumnBuilder, stored_field},
+    },
+};
+
+use crate::codec::{
+    TableCodec,
+    row::{self, Payload, Stored},
+    table::Cell,
+};
+
+/// The Arrow schema of the columns at these positions of a table.
+pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
+    let fields = columns.iter().map(|at| stored_field(&table.columns[*at].name, table.columns[*at].column_type));
+    Schema::new(Vec::from_iter(fields))
+}
+
+/// Which columns of which rows: made once for a scan.
+#[derive(Debug)]
+pub struct RowShape {
+    codec: TableCodec,
+    /// For each column of the output: its builder.
+    output: Vec<usize>,
+    /// For each builder.
+    types: Vec<ColumnType>,
+    /// For each column of the table: its builder, if it is wanted.
+    places: Vec<Option<usize>>,
+    schema: SchemaRef,
+}
+
+impl RowShape {
+    /// `columns` are positions in the table's columns.
+    pub fn new(table: &TableDescriptor, columns: Vec<usize>) -> Self {
+        let (mut places, mut types) = (vec![None; table.columns.len()], Vec::new());
+        let place = |at: &usize| {
+            *places[*at].get_or_insert_with(|| {
+                types.push(table.columns[*at].column_type);
+                types.len() - 1
+            })
+        };
+        let output = columns.iter().map(place).collect();
+        RowShape { codec: TableCodec::new(table), schema: Arc::new(schema_of(table, &columns)), output, types, places }
+    }
+
+    /// Of the batches.
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// Starts a batch.
+    pub fn builder(self: &Arc<Self>) -> RowBuilder {
+        RowBuilder {
+            builders: self.types.iter().map(|column_type| (ColumnBuilder::stored(*column_type, 0), 0)).collect(),
+            rows: 0,
+            shape: Arc::clone(self),
+        }
+    }
+}
+
+/// Collects rows into a batch.
+pub struct RowBuilder {
+    shape: Arc<RowShape>,
+    /// Each with the number of its values.
+    builders: Vec<(ColumnBuilder, usize)>,
+    rows: usize,
+}
+
+impl RowBuilder {
+    /// Decodes a row and appends it; XX001 when it does not decode.
+    pub fn push(&mut self, key: &[u8], value: Stored<'_>) -> SqlResult<()> {
+        self.rows += 1;
+        if self.builders.is_empty() {
+            return Ok(());
+        }
+        let RowBuilder { shape, builders, rows } = self;
+        shape.codec.cells(
+            key,
+            value,
+            |at| shape.places[at].is_some(),
+            |at, cell| {
+                let Some(place) = shape.places[at] else { return Ok(()) };
+                let (builder, len) = &mut builders[place];
+                *len += 1;
+                match cell {
+                    Cell::Field(payload) if append_directly(builder, payload).is_some() => Ok(()),
+                    Cell::Field(payload) => builder.push(&value.datum(payload, shape.types[place])?),
+                    Cell::Datum(datum) => builder.push(&datum),
+                }
+            },
+        )?;
+        for (builder, len) in builders.iter_mut().filter(|(_, len)| len < rows) {
+            builder.push(&Datum::Null)?;
+            *len += 1;
+        }
+        Ok(())
+    }
+
+    /// Rows so far.
+    pub fn len(&self) -> usize {
+        self.rows
+    }
+
+    /// Nothing was pushed.
+    pub fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
+    /// The batch.
+    pub fn finish(mut self) -> SqlResult<RecordBatch> {
+        let mut columns = Vec::from_iter(self.builders.iter_mut().map(|(builder, _)| builder.finish()));
+        columns.iter_mut().for_each(Array::shrink_to_fit);
+        let columns = self.shape.output.iter().map(|place| Arc::clone(&columns[*place])).collect();
+        let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
+        RecordBatch::try_new_with_options(Arc::clone(&self.shape.schema), columns, &options)
+            .map_err(|error| SqlError::internal(error.to_string()))
+    }
+}
+
+/// Appends a field of a common type without a datum in between. `None`: nothing was appended.
+#[inline]
+fn append_directly(builder: &mut ColumnBuilder, payload: Payload<'_>) -> Option<()> {
+    match (builder, payload) {
+        (ColumnBuilder::Int4(values), Payload::Varint(value)) => values.append_value(value.try_into().ok()?),
+        (ColumnBuilder::Int8(values), Payload::Varint(value)) => values.append_value(value),
+        (ColumnBuilder::Date(values), Payload::Varint(value)) => values.append_value(value.try_into().ok()?),
+        (ColumnBuilder::Timestamp(values), Payload::Varint(value)) => values.append_value(value),
+        (ColumnBuilder::Text(values), Payload::Bytes(bytes)) => values.append_value(std::str::from_utf8(bytes).ok()?),
+        (ColumnBuilder::Opaque(values, _), Payload::Bytes(bytes)) => values.append_value(bytes),
+        (ColumnBuilder::Numeric(values, scale), Payload::Bytes(bytes)) => {
+            values.append_value(row::unpack(bytes).filter(|value| value.scale() == *scale)?.mantissa());
+        }
+        _ => return None,
+    }
+    Some(())
+}

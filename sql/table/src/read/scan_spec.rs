@@ -1,0 +1,106 @@
+//! What a scan over column blocks tells the store about its table.
+
+use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    types::{ColumnType, PgType},
+};
+use prost::Message;
+
+use super::rows::RowShape;
+
+/// The format of [`ScanSpec`]; a store refuses a newer one.
+const SPEC_VERSION: u32 = 1;
+
+/// What a store has to know about a table to decode its rows.
+#[derive(Clone, PartialEq, Message)]
+pub struct ScanSpec {
+    /// Of this message.
+    #[prost(uint32, tag = "1")]
+    version: u32,
+    /// The table's id in keys.
+    #[prost(uint32, tag = "2")]
+    storage_id: u32,
+    /// All columns.
+    #[prost(message, repeated, tag = "3")]
+    columns: Vec<SpecColumn>,
+    /// Positions of the key's columns.
+    #[prost(uint32, repeated, tag = "4")]
+    key: Vec<u32>,
+    /// Positions of the wanted columns, in the order of the output.
+    #[prost(uint32, repeated, tag = "5")]
+    pub wanted: Vec<u32>,
+}
+
+/// A column of a [`ScanSpec`].
+#[derive(Clone, PartialEq, Message)]
+struct SpecColumn {
+    #[prost(uint32, tag = "1")]
+    id: u32,
+    #[prost(uint32, tag = "2")]
+    type_oid: u32,
+    #[prost(sint32, tag = "3")]
+    type_mod: i32,
+    #[prost(string, tag = "4")]
+    name: String,
+    #[prost(bool, tag = "5")]
+    nullable: bool,
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    missing: Option<Bytes>,
+}
+
+impl ScanSpec {
+    /// Whether both describe the same columns of the same stored rows.
+    pub fn has_same_table(&self, other: &ScanSpec) -> bool {
+        (self.storage_id, &self.columns, &self.key) == (other.storage_id, &other.columns, &other.key)
+    }
+
+    /// The ids of the wanted columns.
+    pub fn wanted_ids(&self) -> impl Iterator<Item = u32> {
+        self.wanted.iter().filter_map(|at| Some(self.columns.get(*at as usize)?.id))
+    }
+
+    /// For a scan of `columns` (positions) of a table, as the wire has it.
+    pub fn encode(table: &TableDescriptor, columns: &[usize]) -> Bytes {
+        let column = |column: &ColumnDescriptor| SpecColumn {
+            id: column.id,
+            type_oid: column.column_type.pg_type.oid(),
+            type_mod: column.column_type.type_mod,
+            name: column.name.clone(),
+            nullable: column.nullable,
+            missing: column.missing.clone(),
+        };
+        let spec = ScanSpec {
+            version: SPEC_VERSION,
+            storage_id: table.storage_id,
+            columns: table.columns.iter().map(column).collect(),
+            key: table.key.iter().map(|at| *at as u32).collect(),
+            wanted: columns.iter().map(|at| *at as u32).collect(),
+        };
+        spec.encode_to_vec().into()
+    }
+
+    /// The shape of the rows it asks for; `Err` says what is wrong with it.
+    pub fn shape(self) -> Result<RowShape, String> {
+        if self.version != SPEC_VERSION {
+            return Err(format!("scan spec version {} is not known here", self.version));
+        }
+        let column = |column: SpecColumn| {
+            let pg_type =
+                PgType::from_oid(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
+            Ok(ColumnDescriptor {
+                nullable: column.nullable,
+                missing: column.missing,
+                ..ColumnDescriptor::new(column.id, column.name, ColumnType { pg_type, type_mod: column.type_mod })
+            })
+        };
+        let columns: Vec<ColumnDescriptor> = self.columns.into_iter().map(column).collect::<Result<_, String>>()?;
+        let position = |at: u32| {
+            let at = at as usize;
+            if at < columns.len() { Ok(at) } else { Err(format!("a scan spec names column {at} of {}", columns.len())) }
+        };
+        let key = self.key.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
+        let wanted = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
+        Ok(RowShape::new(&TableDescriptor::new(self.storage_id, "", columns, key), wanted))
+    }
+}

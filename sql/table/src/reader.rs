@@ -1,0 +1,110 @@
+//! What a query reads through.
+
+use std::sync::Arc;
+
+use catalog::{TableDescriptor, system::oids};
+
+use crate::counters::{Counter, Counters};
+
+/// The unpublished tables that running statements write or check, by storage id, with the transactions that hold those writes.
+///
+/// Such a transaction commits when its statement ends. So the statement's triggers and functions must read and write through it.
+#[derive(Clone, Default)]
+pub struct OpenFills(Vec<(u32, kv::Txn)>);
+
+impl OpenFills {
+    /// The storage ids and their transactions.
+    pub fn tables(&self) -> &[(u32, kv::Txn)] {
+        &self.0
+    }
+    /// Adds a table of a statement that reads through `reader`, if the table is unpublished.
+    pub fn include(&mut self, storage_id: u32, reader: &Reader) {
+        if reader.is_unpublished(storage_id) && self.txn(storage_id).is_none() {
+            self.0.push((storage_id, reader.txn(storage_id).reading_newest()));
+        }
+    }
+    fn txn(&self, storage_id: u32) -> Option<&kv::Txn> {
+        self.0.iter().find(|(id, _)| *id == storage_id).map(|(_, txn)| txn)
+    }
+}
+
+impl std::fmt::Debug for OpenFills {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(id, _)| id)).finish()
+    }
+}
+
+/// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
+///
+/// A table that this very transaction created, truncated or rebuilt is filled outside of the transaction's buffer,
+/// under a storage id that nobody else knows yet; it is read at a later snapshot than everything else.
+#[derive(Clone)]
+pub struct Reader {
+    main: kv::Txn,
+    unpublished: Option<(Arc<[u32]>, kv::Txn)>,
+    enclosing: OpenFills,
+    counters: Arc<Counters>,
+}
+
+impl Reader {
+    /// Reads everything through `main`.
+    pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
+        Reader { main, unpublished: None, enclosing: OpenFills::default(), counters }
+    }
+    /// Adds to one of the gateway's counters.
+    pub fn count(&self, counter: Counter, oid: u32, count: usize) {
+        self.counters.add(counter, oid, count as u64);
+    }
+    /// Counts rows that were written to a table.
+    pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
+        self.count(counter, oids::of(table.id), rows);
+    }
+    /// The same reader, whose requests are counted in `trips`.
+    pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
+        self.map(|txn| txn.counting(trips))
+    }
+    /// Reads the tables with these storage ids through `txn`.
+    pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
+        self.unpublished = Some((storage_ids, txn));
+        self
+    }
+    /// For a statement that runs within others.
+    pub fn within(self, enclosing: &OpenFills) -> Self {
+        Reader { enclosing: enclosing.clone(), ..self }
+    }
+    /// The transaction through which a table's rows are read.
+    pub fn txn(&self, storage_id: u32) -> &kv::Txn {
+        match &self.unpublished {
+            Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing.txn(storage_id).unwrap_or(txn),
+            _ => &self.main,
+        }
+    }
+    /// The table with this storage id is one that nobody else knows yet.
+    pub fn is_unpublished(&self, storage_id: u32) -> bool {
+        self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
+    }
+    /// The same transactions, published tables at a fresh snapshot.
+    pub fn at_fresh_snapshot(&self) -> Self {
+        Reader { main: self.main.at_fresh_snapshot(), ..self.clone() }
+    }
+    /// For what a statement reads that writes meanwhile: it sees what was written before now.
+    pub fn as_statement(&self) -> Self {
+        self.map(kv::Txn::as_statement)
+    }
+    /// The same statement, reading all of the transaction's writes.
+    pub fn reading_newest(&self) -> Self {
+        self.map(kv::Txn::reading_newest)
+    }
+    fn map(&self, change: impl Fn(&kv::Txn) -> kv::Txn) -> Self {
+        Reader {
+            main: change(&self.main),
+            unpublished: self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), change(txn))),
+            enclosing: OpenFills(self.enclosing.0.iter().map(|(id, txn)| (*id, change(txn))).collect()),
+            counters: Arc::clone(&self.counters),
+        }
+    }
+    /// The transaction all published tables are read through.
+    pub fn main(&self) -> &kv::Txn {
+        &self.main
+    }
+}

@@ -1,0 +1,231 @@
+//! An append-only sequence of byte records, in memory while the pool allows it (PostgreSQL's tuplestore).
+//!
+//! ```text
+//!   block   record* ‖ (end of a record, u32 LE)*
+//! ```
+//!
+//! Records are gathered in blocks. When the pool refuses a block, all blocks move to a file.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+
+use super::{Reservation, SpillFile, SpillSpace};
+
+/// Bytes after which a block ends: large enough for few system calls, small enough for a merge of hundreds of runs.
+const BLOCK_BYTES: usize = 64 << 10;
+/// Blocks of the file that stay in memory for random access. A window frame is read at its start, its end and the current row.
+const CACHED_BLOCKS: usize = 4;
+const END_BYTES: usize = size_of::<u32>();
+
+/// A position in a store. The default is the first record. At the end it stays valid for records that are pushed later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordCursor(usize);
+
+impl RecordCursor {
+    /// Before the record with this index.
+    pub fn at(index: usize) -> Self {
+        RecordCursor(index)
+    }
+
+    /// The index of the next record.
+    pub fn index(self) -> usize {
+        self.0
+    }
+}
+
+#[derive(Debug)]
+struct Block {
+    /// The indexes of its records.
+    records: std::ops::Range<usize>,
+    /// Empty while the block is only in the file.
+    content: Vec<u8>,
+    offset: u64,
+    bytes: usize,
+}
+
+/// Byte records that are read in order or by index, also between pushes.
+#[derive(Debug)]
+pub struct RecordStore {
+    reservation: Reservation,
+    is_on_disk: bool,
+    blocks: Vec<Block>,
+    /// The records and the ends of the block that is being filled.
+    tail: (Vec<u8>, Vec<u8>),
+    len: usize,
+    block_bytes: usize,
+    file: Option<SpillFile>,
+    /// The loaded blocks of the file, least recently used first.
+    cached: Vec<usize>,
+    /// The block that was read last.
+    current: usize,
+    /// A reader has gone back to an earlier block. Until then one cached block is enough.
+    is_random: bool,
+}
+
+impl RecordStore {
+    /// An empty store that takes memory from the pool as long as it gets some.
+    pub fn new(space: &SpillSpace) -> Self {
+        RecordStore {
+            reservation: space.reservation(),
+            is_on_disk: false,
+            blocks: Vec::new(),
+            tail: Default::default(),
+            len: 0,
+            block_bytes: 0,
+            file: None,
+            cached: Vec::new(),
+            current: 0,
+            is_random: false,
+        }
+    }
+
+    /// An empty store that writes every full block to a file: for sorted runs and hash partitions.
+    pub fn on_disk(space: &SpillSpace) -> Self {
+        RecordStore { is_on_disk: true, ..RecordStore::new(space) }
+    }
+
+    /// Appends a record. 53100 when the disk is full.
+    pub fn push(&mut self, record: &[u8]) -> SqlResult<()> {
+        self.push_with(|out| out.extend_from_slice(record))
+    }
+
+    /// Appends the record that `write` appends to its argument. 53100 when the disk is full.
+    #[inline]
+    pub fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
+        let (records, ends) = &mut self.tail;
+        let start = records.len();
+        write(records);
+        let Ok(end) = u32::try_from(records.len()) else {
+            records.truncate(start);
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "an intermediate row exceeds 4 GB"));
+        };
+        ends.extend_from_slice(&end.to_le_bytes());
+        self.len += 1;
+        if records.len() + ends.len() < BLOCK_BYTES.min(self.reservation.floor()) { Ok(()) } else { self.end_block() }
+    }
+
+    fn end_block(&mut self) -> SqlResult<()> {
+        let content = [&self.tail.0[..], &self.tail.1].concat();
+        let (records, bytes) = (self.tail_start()..self.len, content.len());
+        let block = match &mut self.file {
+            Some(file) => Block { records, offset: file.append(&content)?, content: Vec::new(), bytes },
+            None => Block { records, offset: self.block_bytes as u64, content, bytes },
+        };
+        self.blocks.push(block);
+        self.block_bytes += bytes;
+        self.tail.0.clear();
+        self.tail.0.shrink_to(2 * BLOCK_BYTES);
+        self.tail.1.clear();
+        if self.file.is_none() && (self.is_on_disk || !self.reservation.try_resize(self.block_bytes)) {
+            let mut file = self.reservation.space().file()?;
+            self.blocks.iter().try_for_each(|block| file.append(&block.content).map(drop))?;
+            self.blocks.iter_mut().for_each(|block| block.content = Vec::new());
+            self.reservation.try_resize(0);
+            self.file = Some(file);
+        }
+        Ok(())
+    }
+
+    fn tail_start(&self) -> usize {
+        self.len - self.tail.1.len() / END_BYTES
+    }
+
+    /// The number of records.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// It has no record.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Bytes of its file; 0 while it has none.
+    pub fn spilled_bytes(&self) -> u64 {
+        self.file.as_ref().map_or(0, SpillFile::bytes)
+    }
+
+    /// Removes all records. Cursors must start anew.
+    pub fn clear(&mut self) {
+        self.blocks.clear();
+        self.cached.clear();
+        self.tail.0.clear();
+        self.tail.1.clear();
+        (self.len, self.block_bytes, self.current, self.file) = (0, 0, 0, None);
+        self.reservation.try_resize(0);
+    }
+
+    /// The record at `cursor`, which then moves on; `None` at the end. XX000 when the file cannot be read.
+    pub fn read(&mut self, cursor: &mut RecordCursor) -> SqlResult<Option<&[u8]>> {
+        let record = self.get(cursor.0)?;
+        cursor.0 += usize::from(record.is_some());
+        Ok(record)
+    }
+
+    /// The record with this index, from 0; `None` beyond the end. XX000 when the file cannot be read.
+    pub fn get(&mut self, index: usize) -> SqlResult<Option<&[u8]>> {
+        if index >= self.len {
+            return Ok(None);
+        }
+        let record = match index.checked_sub(self.tail_start()) {
+            Some(at) => record_at(&self.tail.0, &self.tail.1, at),
+            None => {
+                let block = &self.blocks[self.current];
+                if !block.records.contains(&index) || block.content.is_empty() {
+                    self.load(self.blocks.partition_point(|block| block.records.end <= index))?;
+                }
+                let block = &self.blocks[self.current];
+                let (records, ends) = block.content.split_at(block.bytes - block.records.len() * END_BYTES);
+                record_at(records, ends, index - block.records.start)
+            }
+        };
+        record.map(Some).ok_or_else(|| SqlError::internal("a temporary file is damaged"))
+    }
+
+    /// Makes a block the current one.
+    fn load(&mut self, at: usize) -> SqlResult<()> {
+        self.is_random |= at < self.current;
+        self.current = at;
+        let Some(file) = &self.file else { return Ok(()) };
+        self.cached.retain(|cached| *cached != at);
+        if self.blocks[at].content.is_empty() {
+            let mut content = Vec::new();
+            if self.cached.len() >= if self.is_random { CACHED_BLOCKS } else { 1 } {
+                content = std::mem::take(&mut self.blocks[self.cached.remove(0)].content);
+            }
+            content.resize(self.blocks[at].bytes, 0);
+            file.read_at(self.blocks[at].offset, &mut content)?;
+            self.blocks[at].content = content;
+        }
+        self.cached.push(at);
+        Ok(())
+    }
+}
+
+fn record_at<'a>(records: &'a [u8], ends: &[u8], at: usize) -> Option<&'a [u8]> {
+    let end = |at: usize| Some(u32::from_le_bytes(*ends.get(at * END_BYTES..)?.first_chunk()?) as usize);
+    records.get(at.checked_sub(1).map_or(Some(0), end)?..end(at)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn records_come_back_between_pushes(steps in vec((vec(any::<u8>(), 0..30), 0usize..80), 0..80), pool in 0usize..2000) {
+            let mut store = RecordStore::new(&SpillSpace::in_memory(pool));
+            for _ in 0..2 {
+                let mut cursor = RecordCursor::default();
+                for (at, (record, index)) in steps.iter().enumerate() {
+                    store.push(record).unwrap();
+                    prop_assert_eq!(store.get(*index).unwrap(), steps[..=at].get(*index).map(|step| &step.0[..]));
+                    prop_assert_eq!(store.read(&mut cursor).unwrap(), Some(&record[..]));
+                    prop_assert_eq!(store.read(&mut cursor).unwrap(), None);
+                }
+                store.clear();
+            }
+        }
+    }
+}

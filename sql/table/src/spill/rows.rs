@@ -1,0 +1,69 @@
+//! A [`RecordStore`] of rows of values.
+
+use catalog::error::SqlResult;
+use pg::{
+    Value,
+    eval::{deserialize, serialize},
+};
+
+use super::{RecordCursor, RecordStore, SpillSpace};
+
+/// Rows that are read in order or by index, also between pushes. Errors are those of [`RecordStore`].
+#[derive(Debug)]
+pub struct RowStore(RecordStore);
+
+impl RowStore {
+    /// See [`RecordStore::new`].
+    pub fn new(space: &SpillSpace) -> Self {
+        RowStore(RecordStore::new(space))
+    }
+
+    /// See [`RecordStore::on_disk`].
+    pub fn on_disk(space: &SpillSpace) -> Self {
+        RowStore(RecordStore::on_disk(space))
+    }
+
+    /// Appends a row, which may have any number of values.
+    pub fn push<'a>(&mut self, row: impl IntoIterator<Item = &'a Value>) -> SqlResult<()> {
+        self.0.push_with(|out| row.into_iter().for_each(|value| serialize(value, out)))
+    }
+
+    /// Replaces `row` by the row at `cursor`, which then moves on. `false` at the end.
+    pub fn read(&mut self, cursor: &mut RecordCursor, row: &mut Vec<Value>) -> SqlResult<bool> {
+        decode(self.0.read(cursor)?, row)
+    }
+
+    /// Replaces `row` by the row with this index, from 0. `false` beyond the end.
+    pub fn get(&mut self, index: usize, row: &mut Vec<Value>) -> SqlResult<bool> {
+        decode(self.0.get(index)?, row)
+    }
+
+    /// The number of rows.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// It has no row.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Bytes of its file; 0 while it has none.
+    pub fn spilled_bytes(&self) -> u64 {
+        self.0.spilled_bytes()
+    }
+
+    /// Removes all rows. Cursors must start anew.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+fn decode(record: Option<&[u8]>, row: &mut Vec<Value>) -> SqlResult<bool> {
+    let Some(mut record) = record else { return Ok(false) };
+    row.clear();
+    while !record.is_empty() {
+        row.push(deserialize(&mut record)?);
+    }
+    Ok(true)
+}

@@ -1,0 +1,230 @@
+//! The memory pool and the disk quota that all statements of a node share.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+
+use super::driver::{FileDriver, TemporaryFile};
+
+/// Bytes that every reservation has without the pool, so each operator makes progress and a short statement touches no shared
+/// counter. Reservations also grow in steps of this size.
+const FLOOR_BYTES: usize = 256 << 10;
+/// The floor is at most this fraction of a pool, so that the small pools of tests cause spills.
+const FLOORS_IN_POOL: usize = 16;
+/// The pool of a gateway that was given no limits.
+const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
+/// Its disk quota.
+const DEFAULT_DISK_BYTES: u64 = 32 << 30;
+
+/// A memory pool with temporary files. Clones share both.
+#[derive(Clone, Debug)]
+pub struct SpillSpace(Arc<Pool>);
+
+#[derive(Debug)]
+struct Pool {
+    memory_bytes: usize,
+    floor: usize,
+    reserved: AtomicUsize,
+    disk_bytes: u64,
+    on_disk: AtomicU64,
+    written: AtomicU64,
+    driver: FileDriver,
+}
+
+impl Default for SpillSpace {
+    fn default() -> Self {
+        SpillSpace::new(DEFAULT_MEMORY_BYTES, DEFAULT_DISK_BYTES, None)
+    }
+}
+
+impl SpillSpace {
+    /// With files of up to `disk_bytes` together in `folder`; `None` is the system's folder of temporary files.
+    pub fn new(memory_bytes: usize, disk_bytes: u64, folder: Option<PathBuf>) -> Self {
+        Self::with_driver(memory_bytes, disk_bytes, FileDriver::Disk(folder))
+    }
+
+    /// With files that are kept in memory, for the simulator and for tests.
+    pub fn in_memory(memory_bytes: usize) -> Self {
+        Self::with_driver(memory_bytes, DEFAULT_DISK_BYTES, FileDriver::Memory)
+    }
+
+    fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
+        let floor = (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES);
+        let (reserved, on_disk, written) = Default::default();
+        SpillSpace(Arc::new(Pool { memory_bytes, floor, reserved, disk_bytes, on_disk, written, driver }))
+    }
+
+    /// An empty reservation.
+    pub fn reservation(&self) -> Reservation {
+        Reservation { space: self.clone(), floor: self.0.floor, granted: 0 }
+    }
+
+    /// A new, empty file. 53100 when it cannot be created.
+    pub fn file(&self) -> SqlResult<SpillFile> {
+        Ok(SpillFile { file: self.0.driver.create().map_err(disk_full)?, space: self.clone(), bytes: 0 })
+    }
+
+    /// The size of the pool, in bytes.
+    pub fn limit(&self) -> usize {
+        self.0.memory_bytes
+    }
+
+    /// Takes bytes from the pool if it has them, for an engine that divides its memory itself.
+    pub fn try_grow(&self, bytes: usize) -> bool {
+        let fits = self.0.reserved.fetch_add(bytes, Relaxed) + bytes <= self.0.memory_bytes;
+        if !fits {
+            self.shrink(bytes);
+        }
+        fits
+    }
+
+    /// Takes bytes that are in use already, also beyond the limit.
+    pub fn grow(&self, bytes: usize) {
+        self.0.reserved.fetch_add(bytes, Relaxed);
+    }
+
+    /// Gives back bytes of [`SpillSpace::try_grow`] or [`SpillSpace::grow`].
+    pub fn shrink(&self, bytes: usize) {
+        self.0.reserved.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Bytes that were ever written to its files.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.written.load(Relaxed)
+    }
+}
+
+/// Memory of one holder. It returns to the pool when this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    space: SpillSpace,
+    floor: usize,
+    /// Taken from the pool, beyond the floor.
+    granted: usize,
+}
+
+impl Reservation {
+    /// Asks for `bytes` in all. `false`: nothing has changed, and the holder must spill. Shrinking always succeeds.
+    /// A holder gets at most half of what the others leave.
+    #[inline]
+    pub fn try_resize(&mut self, bytes: usize) -> bool {
+        let needed = bytes.saturating_sub(self.floor);
+        (needed <= self.granted && self.granted - needed < self.floor) || self.resize_grant(needed)
+    }
+
+    fn resize_grant(&mut self, needed: usize) -> bool {
+        let Some(wanted) = needed.checked_next_multiple_of(self.floor) else { return false };
+        let pool = &self.space.0;
+        let mut reserved = pool.reserved.load(Relaxed);
+        loop {
+            let others = reserved - self.granted;
+            if wanted > self.granted && wanted > pool.memory_bytes.saturating_sub(others) / 2 {
+                return false;
+            }
+            match pool.reserved.compare_exchange_weak(reserved, others + wanted, Relaxed, Relaxed) {
+                Ok(_) => break,
+                Err(current) => reserved = current,
+            }
+        }
+        self.granted = wanted;
+        true
+    }
+
+    /// The space that it belongs to.
+    pub fn space(&self) -> &SpillSpace {
+        &self.space
+    }
+
+    pub(super) fn floor(&self) -> usize {
+        self.floor
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.try_resize(0);
+    }
+}
+
+/// An append-only temporary file without a buffer. It counts against the disk quota until it is dropped.
+#[derive(Debug)]
+pub struct SpillFile {
+    file: TemporaryFile,
+    space: SpillSpace,
+    bytes: u64,
+}
+
+impl SpillFile {
+    /// Appends `bytes` and returns their offset. 53100 when the disk or the quota is full.
+    pub fn append(&mut self, bytes: &[u8]) -> SqlResult<u64> {
+        let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
+        let result = match pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
+            true => Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes))),
+            false => self.file.append(offset, bytes).map_err(disk_full),
+        };
+        if let Err(error) = result {
+            pool.on_disk.fetch_sub(length, Relaxed);
+            return Err(error);
+        }
+        pool.written.fetch_add(length, Relaxed);
+        self.bytes += length;
+        Ok(offset)
+    }
+
+    /// Fills `out` from `offset` on. XX000 when that fails.
+    pub fn read_at(&self, offset: u64, out: &mut [u8]) -> SqlResult<()> {
+        let failed = |error| SqlError::internal(format!("could not read from a temporary file: {error}"));
+        self.file.read_at(offset, out).map_err(failed)
+    }
+
+    /// Its length, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl Drop for SpillFile {
+    fn drop(&mut self) {
+        self.space.0.on_disk.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+fn disk_full(reason: impl ToString) -> SqlError {
+    SqlError::new(SqlState::DISK_FULL, "a temporary file of the query could not be written")
+        .with_detail(reason.to_string())
+        .with_hint("The query sorts or groups more than the disk may hold; read less at a time.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_gets_half_of_what_is_left_and_always_its_floor() {
+        let space = SpillSpace::in_memory(1600);
+        let (mut first, mut second) = (space.reservation(), space.reservation());
+        assert!(first.try_resize(900) && !first.try_resize(901) && !first.try_resize(usize::MAX));
+        assert!(second.try_resize(500) && !second.try_resize(501) && space.reservation().try_resize(100));
+        drop(first);
+        assert!(second.try_resize(900) && second.try_resize(0));
+        assert_eq!(space.0.reserved.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn files_share_the_quota_until_they_are_dropped() {
+        let space = SpillSpace::new(0, 5, None);
+        let (mut first, mut second, mut read) = (space.file().unwrap(), space.file().unwrap(), [0; 2]);
+        first.append(b"abc").unwrap();
+        assert!(second.append(b"def").is_err());
+        drop(first);
+        assert_eq!(second.append(b"ghi").unwrap(), 0);
+        second.read_at(1, &mut read).unwrap();
+        assert_eq!(&read, b"hi");
+    }
+}

@@ -1,0 +1,371 @@
+//! Statistics for the planner (manual, 14.2): row counts, distinct values, and a sample of rows.
+//!
+//! ```text
+//!   system table 15, index 0    storage id u32 → Summary
+//!                    index 1    storage id u32 → the sample, a sorted run of stored rows
+//! ```
+//!
+//! The planner runs conditions over the sample, so it also estimates patterns and correlated columns (`planner::cost`).
+//! Statistics change plans, never results. They are written outside of the session's transaction, and are no part of the catalog or of a backup.
+//!
+//! A gateway analyses a table by itself after enough changes by its own sessions, and when a plan finds it without statistics.
+//! Until then the row count follows the rows that its sessions have added.
+//! An analysis ends with a scan that has the leaders build column blocks of the narrow columns, so that the first query finds them.
+
+mod sample;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use arrow::array::ArrayRef;
+use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, LeasedCatalog, Table,
+    error::SqlResult,
+    record,
+    store::{
+        SAMPLES, SUMMARIES, statistics_key, {self},
+    },
+    types::{ColumnType, Datum, values},
+};
+use futures::FutureExt;
+use kv::{Client, Clock, Instant, Rows, Run, ScanOptions};
+use lru::LruCache;
+use parking_lot::Mutex;
+use pg::Value;
+use proto::keyspace::{SQL_KEYSPACE, index_range};
+use tokio::{runtime::Handle, sync::Notify};
+
+pub use self::sample::{ColumnSummary, Summary};
+use crate::{
+    codec::{TableCodec, row::Stored},
+    counters::{Counter, Counters},
+    read::scan_spec::ScanSpec,
+};
+
+/// Below so many rows every plan is fast. An automatic analysis then changes no plan, and so no order of rows.
+pub const LEAST_ROWS: u64 = 1000;
+/// A table that has doubled by so many rows is analysed as soon as a plan needs it.
+const URGENT_ROWS: u64 = 10_000;
+
+/// A gateway sees the analyses of other gateways after this time at most.
+const CACHED_FOR: Duration = Duration::from_secs(10);
+/// Bytes of the samples that a gateway keeps, without their decoded columns.
+const CACHED_BYTES: usize = 64 << 20;
+/// What a cached table counts beside its sample.
+const ENTRY_BYTES: usize = 1 << 10;
+/// Between two looks for changed tables: PostgreSQL's `autovacuum_naptime`.
+const NAP: Duration = Duration::from_secs(60);
+/// A table is analysed again after so many changes and a tenth of its rows, as by PostgreSQL's autovacuum.
+const LEAST_CHANGES: u64 = 50;
+/// Bytes of a page. Sessions on the same thread wait while a page is read.
+const PAGE_BYTES: u64 = 256 << 10;
+
+/// Column blocks are built ahead for columns whose values have at most so many bytes on average.
+pub const NARROW_BYTES: u32 = 16;
+/// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
+pub const BLOCKS_FROM_ROWS: u64 = 50_000;
+/// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
+const BLOCK_PAUSE: Duration = Duration::from_millis(30);
+
+/// Rows of a part of a parallel scan at least: two column blocks.
+const PART_ROWS: u64 = 32_768;
+/// Parts of a table at most. A scan of a quarter of the table still has one for each partition.
+const PARTS: u64 = 16;
+
+/// What is known of one table.
+#[derive(Debug)]
+pub struct TableStatistics {
+    /// Counts.
+    pub summary: Summary,
+    /// Stored rows, each drawn with the same chance.
+    pub sample: Run,
+    /// Rows of the sample.
+    pub drawn: usize,
+    /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
+    pub borders: Vec<Bytes>,
+    /// The columns of the sample that the columnar engine has decoded, by their ids and types.
+    pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
+    /// The same for the planner.
+    values: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
+}
+
+/// The values of one column in the rows of a sample.
+pub type SampleColumn = Arc<[Value]>;
+
+impl TableStatistics {
+    fn new(summary: Summary, sample: Run) -> Self {
+        let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
+        let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
+        let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
+        TableStatistics { summary, sample, drawn, borders, decoded: Mutex::default(), values: Mutex::default() }
+    }
+
+    /// Changes when plans should be made again.
+    pub fn version(&self) -> u64 {
+        self.summary.analysed_us ^ self.summary.rows.rotate_left(32)
+    }
+
+    /// The sample's values of the column at a position of the table. `None` for a sample that does not decode.
+    pub fn sample_column(&self, table: &Table, at: usize) -> Option<SampleColumn> {
+        let ColumnDescriptor { id, column_type, .. } = table.columns[at];
+        if let Some(known) = self.values.lock().get(&(id, column_type)) {
+            return Some(Arc::clone(known));
+        }
+        let (codec, mut row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
+        let wanted = Vec::from_iter((0..row.len()).map(|position| position == at));
+        let column = self.sample.rows().map(|(key, value)| {
+            codec.decode_into(key, Stored::Lent(value), Some(&wanted), &mut row).ok()?;
+            values::value(&std::mem::take(&mut row[at]), column_type).ok()
+        });
+        let column = column.collect::<Option<SampleColumn>>()?;
+        self.values.lock().insert((id, column_type), Arc::clone(&column));
+        Some(column)
+    }
+
+    /// The statistics of a table that has grown to `rows` rows.
+    fn extrapolate(before: Option<&Self>, rows: u64) -> Option<Self> {
+        let Some(before) = before else {
+            return Some(Self::new(
+                Summary { rows, automatic: true, ..Summary::default() },
+                Rows::default().sort().ok()?,
+            ));
+        };
+        let mut summary = Summary { rows, ..before.summary.clone() };
+        let factor = rows as f64 / before.summary.rows.max(1) as f64;
+        summary.bytes = (summary.bytes as f64 * factor) as u64;
+        // As in PostgreSQL, the values of a column grow with the table where they are more than a tenth of its rows.
+        for column in summary.columns.values_mut().filter(|column| column.distinct * 10.0 > before.summary.rows as f64)
+        {
+            column.distinct *= factor;
+        }
+        Some(Self::new(summary, Run::parse(before.sample.bytes().clone()).ok()?))
+    }
+}
+
+/// The statistics of a statement's tables, by storage id.
+pub type Known = BTreeMap<u32, Arc<TableStatistics>>;
+
+struct CacheEntry {
+    read_at: Instant,
+    statistics: Option<Arc<TableStatistics>>,
+    /// [`Statistics::net_rows`] at the time of the row count.
+    net_rows: u64,
+}
+
+impl CacheEntry {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES
+            + self.statistics.as_ref().filter(|known| known.drawn > 0).map_or(0, |known| known.sample.bytes().len())
+    }
+}
+
+struct Cache {
+    /// By storage id.
+    entries: LruCache<u32, CacheEntry>,
+    bytes: usize,
+}
+
+/// One gateway's cache and counters.
+pub struct Statistics {
+    client: Client,
+    clock: Arc<dyn Clock>,
+    /// Runs automatic analyses at low priority.
+    background: Option<Handle>,
+    cache: Mutex<Cache>,
+    counters: Arc<Counters>,
+    /// The ids of planned tables that have no statistics.
+    missing: Mutex<BTreeSet<u32>>,
+    wanted: Notify,
+}
+
+/// The stored statistics of a table, if it was ever analysed.
+pub async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableStatistics>> {
+    let values = client
+        .begin()
+        .await?
+        .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
+        .await?;
+    let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
+    Ok(Some(TableStatistics::new(record::record_of(summary)?, Run::parse(sample.clone()).map_err(store::corrupt)?)))
+}
+
+/// The summaries of all analysed tables, by storage id.
+pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
+    let (txn, mut all) = (client.begin().await?, BTreeMap::new());
+    let mut scan =
+        txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, store::STATISTICS, SUMMARIES), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            let storage_id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a table's statistics"))?;
+            all.insert(u32::from_be_bytes(*storage_id), record::record_of(&value)?);
+        }
+    }
+    Ok(all)
+}
+
+/// The positions of the columns whose blocks are built ahead; none for a small table.
+fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
+    let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
+        summary.rows >= BLOCKS_FROM_ROWS
+            && summary.columns.get(&column.id).is_some_and(|known| known.width <= NARROW_BYTES)
+    };
+    table.visible().filter(is_narrow).map(|(at, _)| at).collect()
+}
+
+/// Lets other tasks run, also without tokio's runtime.
+async fn yield_once() {
+    let mut has_yielded = false;
+    let poll = std::future::poll_fn(|task| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        task.waker().wake_by_ref();
+        std::task::Poll::Pending
+    });
+    poll.await;
+}
+
+impl Statistics {
+    /// An empty cache. Automatic analyses run on `background`, or else in the task of [`Statistics::keep_fresh`].
+    pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<Counters>) -> Self {
+        let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
+        Statistics { client, clock, background, cache, counters, missing: Mutex::default(), wanted: Notify::new() }
+    }
+
+    /// The rows that this gateway has inserted, less those that it has deleted, modulo 2⁶⁴.
+    fn net_rows(&self, table: &Table) -> u64 {
+        let oid = pg::oids::oid_of(table.id);
+        self.counters.get(Counter::Inserted, oid).wrapping_sub(self.counters.get(Counter::Deleted, oid))
+    }
+
+    /// What [`Statistics::of_table`] gives, if that needs no read.
+    pub fn cached(&self, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
+        let (now, changes) = (self.clock.now(), self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id)));
+        let mut cache = self.cache.lock();
+        let entry = cache.entries.get_mut(&table.storage_id).filter(|entry| now.since(entry.read_at) < CACHED_FOR)?;
+        let rows = entry.statistics.as_ref().map_or(0, |known| known.summary.rows);
+        if changes >= rows.max(LEAST_ROWS) {
+            let net_rows = self.net_rows(table);
+            let added = u64::try_from(net_rows.wrapping_sub(entry.net_rows).cast_signed()).unwrap_or(0).min(changes);
+            if added >= rows.max(LEAST_ROWS)
+                && let Some(grown) = TableStatistics::extrapolate(entry.statistics.as_deref(), rows + added)
+            {
+                (entry.statistics, entry.net_rows) = (Some(Arc::new(grown)), net_rows);
+                if added >= URGENT_ROWS {
+                    self.wanted.notify_one();
+                }
+            }
+        }
+        Some(entry.statistics.clone())
+    }
+
+    /// For planning. A table that was never analysed has none, or only a row count. The `Arc` stays the same while its content does.
+    pub async fn of_table(&self, table: &Table) -> SqlResult<Option<Arc<TableStatistics>>> {
+        if let Some(known) = self.cached(table) {
+            return Ok(known);
+        }
+        let stored = read(&self.client, table.storage_id).await?;
+        if stored.is_none() {
+            self.missing.lock().insert(table.id);
+        }
+        self.remember(table, stored);
+        Ok(self.cached(table).flatten())
+    }
+
+    fn remember(&self, table: &Table, stored: Option<TableStatistics>) {
+        let (read_at, net_rows) = (self.clock.now(), stored.as_ref().map_or(0, |_| self.net_rows(table)));
+        let analysed_us = |known: Option<&TableStatistics>| known.map_or(0, |known| known.summary.analysed_us);
+        let cache = &mut *self.cache.lock();
+        if let Some(entry) = cache.entries.get_mut(&table.storage_id)
+            && analysed_us(entry.statistics.as_deref()) == analysed_us(stored.as_ref())
+        {
+            entry.read_at = read_at;
+            return;
+        }
+        let entry = CacheEntry { read_at, statistics: stored.map(Arc::new), net_rows };
+        cache.bytes += entry.bytes();
+        cache.bytes -= cache.entries.put(table.storage_id, entry).map_or(0, |old| old.bytes());
+        while cache.bytes > CACHED_BYTES
+            && let Some((_, oldest)) = cache.entries.pop_lru()
+        {
+            cache.bytes -= oldest.bytes();
+        }
+    }
+
+    /// Reads all committed rows of a table, and stores its statistics.
+    pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
+        self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
+        let (reader, mut sampler) = (self.client.begin().await?, sample::Sampler::default());
+        let mut scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
+            yield_once().await;
+        }
+        let (summary, sample) = sampler.finish(table)?;
+        let summary = Summary { analysed_us: self.clock.wall_us(), automatic, ..summary };
+        let narrow = narrow_columns(table, &summary);
+        let txn = self.client.begin().await?;
+        txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
+        txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
+        match store::commit(&txn).await {
+            // After a conflict, another analysis has just stored its result.
+            Err(error) if !error.is_retryable() => return Err(error.into()),
+            _ => self.remember(table, Some(TableStatistics::new(summary, sample))),
+        }
+        if let Err(error) = self.build_blocks(table, &narrow, automatic).await {
+            tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
+        }
+        Ok(())
+    }
+
+    async fn build_blocks(&self, table: &Table, columns: &[usize], automatic: bool) -> Result<(), kv::Error> {
+        if columns.is_empty() {
+            return Ok(());
+        }
+        let (reader, pushdown) = (self.client.begin().await?, Some(ScanSpec::encode(table, columns)));
+        let mut scan =
+            reader.scan(ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() });
+        while scan.next_page().await?.is_some() {
+            if automatic {
+                self.clock.sleep(BLOCK_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Analyses changed tables, one at a time, for ever.
+    pub async fn keep_fresh(self: Arc<Self>, catalog: Arc<LeasedCatalog>) {
+        loop {
+            futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.wanted.notified())).await;
+            let current = catalog.current();
+            self.counters.prune(&current);
+            let missing = std::mem::take(&mut *self.missing.lock());
+            for table in Vec::from_iter(current.tables().cloned()) {
+                let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
+                let changes = if missing.contains(&table.id) { changes.max(LEAST_CHANGES) } else { changes };
+                if let Err(error) = self.analyze_if_stale(&table, changes).await {
+                    tracing::debug!(table = table.name, %error, "a table was not analysed");
+                }
+            }
+        }
+    }
+
+    async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64) -> SqlResult<()> {
+        let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
+        let is_stale = self.of_table(table).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
+        if !is_stale {
+            return Ok(());
+        }
+        let (statistics, table) = (Arc::clone(self), Arc::clone(table));
+        let analysis = async move { statistics.analyze(&table, true).await };
+        let Some(background) = &self.background else { return analysis.await };
+        // Dropping the result ends the analysis.
+        let (analysis, result) = analysis.remote_handle();
+        background.spawn(analysis);
+        result.await
+    }
+}

@@ -1,0 +1,107 @@
+//! Writes of rows that are all at hand and fire no trigger: those of key plans, COPY and foreign-key actions.
+
+use catalog::{
+    error::SqlResult,
+    planted::Plant,
+    types::{Datum, FormatSettings},
+};
+use kv::{RowLockMode, Txn};
+
+use super::{Certainty, PendingKeys, RowWriter, Target, sequential_order, target::Change};
+
+/// Rows after which their keys are verified, and the transaction may spill.
+const FLUSH_ROWS: usize = 1024;
+/// The same in bytes of their values, far below what a transaction's buffer may exceed its limit by.
+const FLUSH_BYTES: usize = 4 << 20;
+
+/// How a batch of rows is written.
+#[derive(Clone, Copy)]
+pub struct WriteOptions<'a> {
+    /// How unique keys are checked.
+    pub certainty: Certainty<'a>,
+    /// The session's settings and time, for checks and index keys.
+    pub settings: &'a FormatSettings,
+    /// The gateway's bug, if a test has planted one.
+    pub plant: Plant,
+}
+
+impl Target {
+    /// Adds rows. A key that exists is 23505: at once, or at the commit if the options leave it to that.
+    pub async fn insert(&self, txn: &Txn, rows: &[Vec<Datum>], options: WriteOptions<'_>) -> SqlResult<()> {
+        let insert = |writer: &mut RowWriter<'_>, at: usize| {
+            self.check_row(&rows[at], options.settings)?;
+            writer.insert(&rows[at], &[]).map(|_| heap_bytes(&rows[at]))
+        };
+        self.write_each(txn, rows.len(), options, insert).await
+    }
+
+    /// Changes rows, which may take each other's keys. Returns their [`sequential_order`].
+    pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
+        if let Certainty::Locked(locking) = options.certainty {
+            let is_weak =
+                |change: &&Change| self.changes_key(change) && !txn.holds_row(&change.old_key, RowLockMode::KeyWrite);
+            let keys = Vec::from_iter(changes.iter().filter(is_weak).map(|change| change.old_key.clone()));
+            if !keys.is_empty() {
+                Box::pin(locking.lock(txn, &keys, RowLockMode::KeyWrite, false)).await?;
+            }
+        }
+        let (mut versions, mut order) = (std::collections::VecDeque::with_capacity(changes.len()), Vec::new());
+        // Each row has two steps, and all rows take the first before any takes the second.
+        let update = |writer: &mut RowWriter<'_>, step: usize| {
+            let change = &changes[step % changes.len()];
+            if step == changes.len() {
+                order = match step {
+                    1 => vec![0],
+                    _ => sequential_order(&Vec::from_iter(versions.iter().map(|new| (self, new))))?,
+                };
+            }
+            if step < changes.len() {
+                self.check_row(&change.row, options.settings)?;
+                versions.push_back(writer.begin_update(change)?);
+            } else if let Some(new) = versions.pop_front() {
+                writer.finish_update(new, &change.row)?;
+            }
+            Ok(heap_bytes(&change.row))
+        };
+        self.write_each(txn, 2 * changes.len(), options, update).await?;
+        Ok(order)
+    }
+
+    /// Removes rows; each change's row is the one that goes.
+    pub async fn delete(&self, txn: &Txn, gone: &[Change], options: WriteOptions<'_>) -> SqlResult<()> {
+        let delete = |writer: &mut RowWriter<'_>, at: usize| {
+            writer.delete(&gone[at].old_key, &gone[at].row, false).map(|()| heap_bytes(&gone[at].row))
+        };
+        self.write_each(txn, gone.len(), options, delete).await
+    }
+
+    /// Calls `write` for each step. It returns about how many bytes it has written.
+    async fn write_each(
+        &self,
+        txn: &Txn,
+        steps: usize,
+        WriteOptions { certainty, settings, plant }: WriteOptions<'_>,
+        mut write: impl FnMut(&mut RowWriter<'_>, usize) -> SqlResult<usize>,
+    ) -> SqlResult<()> {
+        let (mut pending, mut bytes) = (PendingKeys::new(matches!(certainty, Certainty::Read)), 0);
+        for step in 1..=steps {
+            let written = write(
+                &mut RowWriter { target: self, txn, pending: &mut pending, evaluator: settings, plant },
+                step - 1,
+            );
+            bytes += written.as_ref().unwrap_or(&FLUSH_BYTES);
+            if step == steps || step.is_multiple_of(FLUSH_ROWS) || bytes >= FLUSH_BYTES || pending.is_full() {
+                // A duplicate among the earlier rows is reported before the error of this row.
+                pending.verify(self, txn, certainty).await?;
+                written?;
+                self.make_room(txn).await?;
+                bytes = 0;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn heap_bytes(row: &[Datum]) -> usize {
+    row.iter().map(Datum::heap_bytes).sum()
+}

@@ -1,0 +1,248 @@
+//! INSERT … ON CONFLICT: finds the row that has one of a new row's unique keys, or reserves these keys.
+//!
+//! Conflicts are looked for among the newest rows, whatever the snapshot. An index entry that exists is only probed and never
+//! locked: the writer of its row locks the row first and the entry later, and the two would wait for each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
+use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
+
+use super::{RowLocking, Target};
+use crate::expression::Evaluator;
+
+/// The unique constraints whose violation ON CONFLICT handles; that of another is an error.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Arbiters {
+    key: bool,
+    /// Ids of unique indexes.
+    indexes: Vec<u32>,
+    /// A deferrable constraint follows these.
+    has_deferrable: bool,
+}
+
+impl Arbiters {
+    /// The constraints of `table` that match those with these `names` in `named`, which is `table` or a partitioned table above
+    /// it. `None` stands for all unique constraints.
+    pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
+        let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
+        let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
+            BTreeSet::from_iter(positions.map(|at| table.columns[at].name.clone()))
+        };
+        let chosen = named.indexes.iter().filter(|index| is_named(&index.name));
+        let mut wanted =
+            Vec::from_iter(chosen.map(|index| columns(named, &mut index.columns.iter().map(|key| key.at))));
+        wanted.extend(
+            named
+                .primary_key
+                .iter()
+                .filter(|name| is_named(name))
+                .map(|_| columns(named, &mut named.key.iter().copied())),
+        );
+        let by_name = names.is_none() || named.id == table.id;
+        let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| match by_name {
+            true => is_named(name),
+            false => wanted.contains(&columns(table, positions)),
+        };
+        let plain = table
+            .indexes
+            .iter()
+            .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
+        let special = table.special_indexes.iter().filter(|index| match by_name {
+            true => index.unique && is_named(&index.name),
+            false => named.special_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
+        });
+        let deferrable = plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).min();
+        let ids = plain.map(|index| index.id).chain(special.map(|index| index.id));
+        Arbiters {
+            key: table.primary_key.as_ref().is_some_and(|name| matches(name, &mut table.key.iter().copied())),
+            indexes: ids.filter(|id| deferrable.is_none_or(|first| *id < first)).collect(),
+            has_deferrable: deferrable.is_some(),
+        }
+    }
+
+    /// The keys under which a row can meet another. A partial index may have none for it, and NULLs may be distinct.
+    pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
+        let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
+        let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
+        for index in target.indexes.iter().filter(|index| self.indexes.contains(&index.descriptor.id)) {
+            keys.extend(index.entry(row, &[], evaluator)?.filter(|entry| entry.unique).map(|entry| entry.key));
+        }
+        Ok(keys)
+    }
+
+    /// For a row without a conflict: 55000 if a deferrable constraint would have to be asked too.
+    pub fn check_immediate(&self) -> SqlResult<()> {
+        let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
+        if self.has_deferrable {
+            Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// A row that has one of the wanted keys.
+pub struct ConflictingRow {
+    /// The row's key.
+    pub key: Bytes,
+    /// Its stored value.
+    pub value: Bytes,
+    /// The running statement, or a function that it has called, has written it.
+    pub is_own: bool,
+}
+
+/// What the stores have answered about the keys of the next rows. A key without a value is locked.
+#[derive(Default)]
+pub struct ConflictCache {
+    answers: BTreeMap<Bytes, LockedRow>,
+    /// [`Txn::spill_count`] at that time. A later spill takes writes out of the buffer that the answers do not show.
+    spills: u64,
+}
+
+/// Looks for conflicts in the tables of one statement.
+pub struct ConflictSearch<'a> {
+    /// A handle of the statement that reads the transaction's newest writes.
+    pub txn: &'a Txn,
+    /// Of the transaction.
+    pub locking: &'a RowLocking,
+    /// The lock of a conflicting row. [`RowLockMode::Probe`] for DO NOTHING, which only waits for the row's writers.
+    pub mode: RowLockMode,
+}
+
+impl ConflictSearch<'_> {
+    /// Asks at once about the arbiter keys of many rows, as far as no other transaction is in the way.
+    pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
+        let mut cache = ConflictCache { answers: BTreeMap::new(), spills: self.txn.spill_count() };
+        let indirect = rows.iter().filter(|(target, keys)| !self.is_direct(target, keys));
+        let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
+        let answers = self.txn.lock_rows(&probed, &self.request(RowLockMode::Probe, OnLocked::Skip)).await?;
+        let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
+        let (mut wanted, mut entries) = (Vec::new(), Vec::new());
+        for (target, keys) in rows {
+            let mut answers = keys.iter().filter_map(|key| Some((key, probes.get(key)?)));
+            match answers.find(|(_, row)| row.skipped || row.value.is_some()) {
+                Some((key, row @ LockedRow { value: Some(value), skipped: false, .. })) => match target.index_of(key) {
+                    Some(index) => {
+                        wanted.push((index.row_key(key, value)?, self.mode));
+                        entries.push((key.clone(), row.clone()));
+                    }
+                    None if self.mode == RowLockMode::Probe => entries.push((key.clone(), row.clone())),
+                    None => wanted.push((key.clone(), self.mode)),
+                },
+                Some(_) => break,
+                None => wanted.extend(keys.iter().map(|key| (key.clone(), self.reserving_mode()))),
+            }
+        }
+        let locked = self.locking.lock_free_prefix(self.txn, &wanted, true).await?;
+        let answers = wanted
+            .into_iter()
+            .zip(locked)
+            .filter(|((_, mode), row)| *mode != RowLockMode::Probe || row.value.is_some());
+        cache.answers.extend(entries.into_iter().chain(answers.map(|((key, _), row)| (key, row))));
+        Ok(cache)
+    }
+
+    /// [`ConflictSearch::find`] without a request; the outer `None` if that is not possible.
+    pub fn find_cached(
+        &self,
+        target: &Target,
+        keys: &[Bytes],
+        cache: &ConflictCache,
+    ) -> SqlResult<Option<Option<ConflictingRow>>> {
+        let is_valid = cache.spills == self.txn.spill_count();
+        let is_late = |row: &LockedRow| self.locking.check(self.txn, std::slice::from_ref(row)).is_err();
+        let answer = |key: &Bytes| {
+            let row = cache.answers.get(key).filter(|row| is_valid && !is_late(row))?;
+            Some((
+                self.txn.own(key).unwrap_or_else(|| row.value.clone()),
+                self.txn.own_change(key).unwrap_or(row.own_change),
+            ))
+        };
+        let mut are_reserved = true;
+        for key in keys {
+            let found = answer(key);
+            are_reserved &= found.is_some();
+            let Some((Some(value), _)) = found else { continue };
+            let key = row_key(target, key, &value)?;
+            let written =
+                || self.txn.own(&key).zip(self.txn.own_change(&key).filter(|change| *change != OwnChange::None));
+            let Some((Some(value), change)) = answer(&key).or_else(written) else { return Ok(None) };
+            return Ok(Some(Some(ConflictingRow { key, value, is_own: change != OwnChange::None })));
+        }
+        Ok(are_reserved.then_some(None))
+    }
+
+    /// The row that had one of `keys` a moment ago; the caller checks that it still has it. `None`: the keys are free and locked.
+    /// Waits for other writers. 40001 for a row that the transaction's one snapshot lacks.
+    pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
+        let (txn, is_direct) = (self.txn, self.is_direct(target, keys));
+        let mut vanished = None;
+        loop {
+            let probed = if is_direct { &[] } else { keys };
+            let probes = txn.lock_rows(probed, &self.request(RowLockMode::Probe, OnLocked::Wait)).await?;
+            if let Some((found, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
+                let key = row_key(target, found, &probe.value.clone().unwrap_or_default())?;
+                let entry = Some((found, probe.commit_ts));
+                let row = match key == *found && self.mode == RowLockMode::Probe {
+                    true => probe,
+                    false => self.lock_row(&key).await?,
+                };
+                if row.value.is_some() {
+                    return self.conflict(key, row).map(Some);
+                }
+                if let Some(index) = target.index_of(found).filter(|_| vanished == entry) {
+                    return Err(index.dangling());
+                }
+                vanished = entry;
+                continue;
+            }
+            let place = txn.lock_place();
+            let lock = RowLock { absent: true, ..self.request(self.reserving_mode(), OnLocked::Wait) };
+            let mut rows = txn.lock_rows(keys, &lock).await?;
+            if rows.iter().all(|row| row.value.is_none()) {
+                if self.locking.isolation.keeps_snapshot() {
+                    txn.prepare_insert(keys, &rows).await?;
+                }
+                return Ok(None);
+            }
+            if is_direct {
+                return self.conflict(keys[0].clone(), rows.swap_remove(0)).map(Some);
+            }
+            txn.restore_locks(place).await;
+        }
+    }
+
+    async fn lock_row(&self, key: &Bytes) -> SqlResult<LockedRow> {
+        let mut rows = self.txn.lock_rows(std::slice::from_ref(key), &self.request(self.mode, OnLocked::Wait)).await?;
+        Ok(rows.pop().unwrap_or_default())
+    }
+
+    fn conflict(&self, key: Bytes, row: LockedRow) -> SqlResult<ConflictingRow> {
+        self.locking.check(self.txn, std::slice::from_ref(&row))?;
+        Ok(ConflictingRow { key, value: row.value.unwrap_or_default(), is_own: row.own_change != OwnChange::None })
+    }
+
+    /// DO UPDATE by the primary key alone: one lock serves the insert and the update.
+    fn is_direct(&self, target: &Target, keys: &[Bytes]) -> bool {
+        self.mode != RowLockMode::Probe && matches!(keys, [key] if target.index_of(key).is_none())
+    }
+
+    fn reserving_mode(&self) -> RowLockMode {
+        self.mode.max(RowLockMode::NoKeyWrite)
+    }
+
+    fn request(&self, mode: RowLockMode, on_locked: OnLocked) -> RowLock {
+        self.locking.request(mode, on_locked)
+    }
+}
+
+/// The key of the row that a unique key with this value belongs to.
+fn row_key(target: &Target, key: &Bytes, value: &Bytes) -> SqlResult<Bytes> {
+    target.index_of(key).map_or_else(|| Ok(key.clone()), |index| index.row_key(key, value))
+}

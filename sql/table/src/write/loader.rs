@@ -1,0 +1,230 @@
+//! Loading the keys of one table or index, which may come in any order, as files that do not overlap.
+//!
+//! ```text
+//!   keys ascend       chunk ─► ingested, while the next chunk is gathered
+//!   any other order   chunk ─► sorted run in a temporary file;  at the end: merged ─► chunks ─► ingested
+//! ```
+//!
+//! Every replica would compact overlapping files again and again. So the gateway sorts once, by an external merge sort.
+//! The merge reads the runs in pieces, in the order of the pieces' first keys (Knuth, vol. 3, 5.4.6: forecasting).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult};
+use futures::future::BoxFuture;
+use kv::{Client, Rows, Run};
+
+use super::Target;
+use crate::spill::{SpillFile, SpillSpace};
+
+/// Bytes of a chunk at most. A cancel waits while a chunk is sorted.
+pub const CHUNK_BYTES: usize = 12 << 20;
+/// Pieces of a run. The merge holds one piece of each run beside a chunk, so it takes about this many runs at a time.
+const PIECES: usize = 256;
+
+/// Writes to keys that no other transaction reads yet. After a failure the written keys stay.
+pub struct Loader {
+    client: Client,
+    target: Arc<Target>,
+    space: SpillSpace,
+    distinct: bool,
+    chunk_bytes: usize,
+    chunk: Rows,
+    /// The last key, while all keys have ascended.
+    last_key: Option<Vec<u8>>,
+    runs: Option<Runs>,
+    /// One load at a time, so that each load finds the keys of all earlier ones.
+    loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
+}
+
+/// A key that came twice is 23505.
+fn refusal(target: &Target, error: kv::Error) -> SqlError {
+    match error {
+        kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
+        other => other.into(),
+    }
+}
+
+impl Loader {
+    /// `distinct`: a key must not have a value from an earlier load either. The loader holds up to four times `chunk_bytes` in memory.
+    pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
+        let (chunk, last_key) = (Rows::default(), Some(Vec::new()));
+        Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
+    }
+
+    /// The last key, while all keys have ascended.
+    pub fn last_key(&self) -> Option<&[u8]> {
+        self.last_key.as_deref()
+    }
+
+    /// Adds a key and its value. `true`: the chunk is full, and [`Loader::advance`] is due.
+    pub fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
+        match &mut self.last_key {
+            Some(last) if **last < *key => key.clone_into(last),
+            unordered => *unordered = None,
+        }
+        self.chunk.push(key, value);
+        self.chunk.bytes() >= self.chunk_bytes
+    }
+
+    /// Starts to load the chunk, or adds it to the runs. 23505 for a key that came twice; 53100 when the temporary file can't grow.
+    pub async fn advance(&mut self) -> SqlResult<()> {
+        let chunk = std::mem::take(&mut self.chunk);
+        if self.last_key.is_some() {
+            return self.load(chunk).await;
+        }
+        let run = chunk.sort().map_err(|error| refusal(&self.target, error))?;
+        let runs = match &mut self.runs {
+            Some(runs) => runs,
+            none => none.insert(Runs::new(&self.space)?),
+        };
+        runs.add(run, self.chunk_bytes / PIECES)?;
+        // This bounds the temporary file too.
+        if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
+    }
+
+    /// Loads what is left, and waits for all loads. Errors as of [`Loader::advance`].
+    pub async fn finish(&mut self) -> SqlResult<()> {
+        if self.runs.is_some() {
+            self.advance().await?;
+            self.load_runs().await?;
+        }
+        let chunk = std::mem::take(&mut self.chunk);
+        self.load(chunk).await?;
+        self.load(Rows::default()).await
+    }
+
+    async fn load_runs(&mut self) -> SqlResult<()> {
+        let Some(runs) = self.runs.take() else { return Ok(()) };
+        let (mut merge, target) = (runs.merge(), Arc::clone(&self.target));
+        while let Some(chunk) = merge.next(self.chunk_bytes, |error| refusal(&target, error))? {
+            self.load(chunk).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the load under way, and starts the next one unless `chunk` is empty.
+    async fn load(&mut self, chunk: Rows) -> SqlResult<()> {
+        if let Some(loading) = self.loading.take() {
+            loading.await.map_err(|error| refusal(&self.target, error))?;
+        }
+        self.loading = (!chunk.is_empty()).then(|| self.client.load_in_background(chunk, self.distinct));
+        Ok(())
+    }
+}
+
+/// A part of a run in the temporary file.
+struct Piece {
+    first_key: Bytes,
+    offset: u64,
+    bytes: usize,
+}
+
+/// Sorted runs in one temporary file.
+struct Runs {
+    file: SpillFile,
+    pieces: Vec<Piece>,
+    /// The sum of each run's largest piece: the most that a merge holds back.
+    merge_bytes: usize,
+}
+
+impl Runs {
+    fn new(space: &SpillSpace) -> SqlResult<Runs> {
+        Ok(Runs { file: space.file()?, pieces: Vec::new(), merge_bytes: 0 })
+    }
+
+    fn add(&mut self, mut run: Run, piece_bytes: usize) -> SqlResult<()> {
+        self.file.append(run.bytes())?;
+        let mut largest = 0;
+        while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
+            let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
+            let offset = self.pieces.last().map_or(0, |last| last.offset + last.bytes as u64);
+            self.pieces.push(Piece { first_key, offset, bytes: piece.bytes().len() });
+            (largest, run) = (largest.max(piece.bytes().len()), rest);
+        }
+        self.merge_bytes += largest;
+        Ok(())
+    }
+
+    fn merge(mut self) -> Merge {
+        self.pieces.sort_unstable_by(|a, b| b.first_key.cmp(&a.first_key));
+        Merge { file: self.file, unread: self.pieces, held: Rows::default() }
+    }
+}
+
+/// The rows of all runs, in key order.
+struct Merge {
+    file: SpillFile,
+    /// The piece with the least first key is the last one.
+    unread: Vec<Piece>,
+    /// Rows that were read, but lie behind the first key of an unread piece.
+    held: Rows,
+}
+
+impl Merge {
+    /// The next chunk, which may be empty; `None` at the end.
+    fn next(&mut self, chunk_bytes: usize, refusal: impl Fn(kv::Error) -> SqlError) -> SqlResult<Option<Rows>> {
+        if self.unread.is_empty() {
+            return Ok(None);
+        }
+        let mut rows = std::mem::take(&mut self.held);
+        while let Some(piece) = self.unread.pop() {
+            let mut packed = vec![0; piece.bytes];
+            self.file.read_at(piece.offset, &mut packed)?;
+            Run::parse(packed.into())
+                .map_err(SqlError::internal)?
+                .rows()
+                .for_each(|(key, value)| rows.push(key, value));
+            if rows.bytes() >= chunk_bytes {
+                break;
+            }
+        }
+        let mut chunk = Rows::default();
+        for (key, value) in rows.sort().map_err(refusal)?.rows() {
+            let is_held = self.unread.last().is_some_and(|next| *key >= *next.first_key);
+            if is_held { &mut self.held } else { &mut chunk }.push(key, value);
+        }
+        Ok(Some(chunk))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::{
+        collection::{btree_set, vec},
+        prelude::*,
+    };
+
+    use super::*;
+
+    fn merged(runs: &[BTreeSet<u16>], piece_bytes: usize, chunk_bytes: usize) -> SqlResult<Vec<u16>> {
+        let mut file = Runs::new(&SpillSpace::in_memory(0))?;
+        for run in runs {
+            let mut rows = Rows::default();
+            run.iter().for_each(|key| rows.push(&key.to_be_bytes(), &key.to_le_bytes()));
+            file.add(rows.sort()?, piece_bytes)?;
+        }
+        let (most_held, mut merge, mut keys) = (file.merge_bytes, file.merge(), Vec::new());
+        while let Some(chunk) = merge.next(chunk_bytes, SqlError::from)? {
+            assert!(merge.held.bytes() <= most_held);
+            keys.extend(chunk.sort()?.rows().map(|(_, value)| u16::from_le_bytes(value.try_into().unwrap())));
+        }
+        Ok(keys)
+    }
+
+    proptest! {
+        #[test]
+        fn chunks_ascend_and_every_duplicate_is_found(
+            runs in vec(btree_set(0u16..2000, 0..30), 0..5),
+            piece_bytes in 0usize..80,
+            chunk_bytes in 0usize..200,
+        ) {
+            let all = BTreeSet::from_iter(runs.iter().flatten().copied());
+            let is_distinct = all.len() == runs.iter().map(BTreeSet::len).sum::<usize>();
+            prop_assert_eq!(merged(&runs, piece_bytes, chunk_bytes).ok(), is_distinct.then(|| Vec::from_iter(all)));
+        }
+    }
+}

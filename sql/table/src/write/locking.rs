@@ -1,0 +1,324 @@
+//! The rows a statement changes are locked before it changes them.
+//!
+//! ```text
+//!   READ COMMITTED    find rows at the statement's snapshot ─► lock them ─► changed since? test the newest version again
+//!   REPEATABLE READ   find rows at the transaction's snapshot ─► lock them ─► changed since? 40001
+//!   SERIALIZABLE      the same, and what was read must still be so at the commit (`kv` sees to that)
+//!   on its own        find and change; the commit that follows sees whether one has changed, and then the statement is
+//!                     run again, with locks
+//! ```
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
+use kv::{LockedRow, OnLocked, OwnChange, RowFate, RowLock, RowLockMode, Txn};
+use proto::Timestamp;
+
+use crate::codec::TableCodec;
+
+/// How often a look-up is repeated because the row that it found had changed before it was locked.
+pub const MAX_ROUNDS: usize = 100;
+/// Bytes of the statement that others see who wait for it.
+const LABEL_BYTES: usize = 200;
+
+/// What a transaction sees of others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// The same as READ COMMITTED, as in PostgreSQL, under its own name.
+    ReadUncommitted,
+    /// Each statement what was committed before it.
+    ReadCommitted,
+    /// What was committed before the transaction's first statement.
+    RepeatableRead,
+    /// The same; and it commits only if nothing of what it has read has changed until then.
+    Serializable,
+}
+
+impl Isolation {
+    /// As settings say it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Isolation::ReadUncommitted => "read uncommitted",
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+            Isolation::Serializable => "serializable",
+        }
+    }
+
+    /// All its statements see the same.
+    pub fn keeps_snapshot(self) -> bool {
+        matches!(self, Isolation::RepeatableRead | Isolation::Serializable)
+    }
+
+    /// What settings say. 22023 for what is no level.
+    pub fn named(name: &str) -> SqlResult<Self> {
+        match name {
+            "read uncommitted" => Ok(Isolation::ReadUncommitted),
+            "read committed" => Ok(Isolation::ReadCommitted),
+            "repeatable read" => Ok(Isolation::RepeatableRead),
+            "serializable" => Ok(Isolation::Serializable),
+            _ => Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"transaction_isolation\": \"{name}\""),
+            )),
+        }
+    }
+}
+
+/// How a statement locks rows.
+#[derive(Clone, Debug)]
+pub struct RowLocking {
+    /// Of the transaction.
+    pub isolation: Isolation,
+    /// `lock_timeout`.
+    pub timeout: Option<Duration>,
+    /// For those who wait: the statement.
+    pub label: Bytes,
+}
+
+/// How a statement makes sure of the rows it writes.
+#[derive(Clone, Copy, Debug)]
+pub enum Certainty<'a> {
+    /// The commit that follows says whether they exist, or have changed.
+    AtCommit,
+    /// They are looked up: nobody else writes there.
+    Read,
+    /// They are locked.
+    Locked(&'a RowLocking),
+}
+
+/// The statement, as those see it who wait for its rows.
+pub fn label(sql: &str) -> Bytes {
+    let mut end = sql.len().min(LABEL_BYTES);
+    while !sql.is_char_boundary(end) {
+        end -= 1;
+    }
+    Bytes::copy_from_slice(&sql.as_bytes()[..end])
+}
+
+/// What has become of a row that a statement has read, as it learns under the row's lock.
+#[derive(Debug)]
+pub enum RowVersion {
+    /// It is as it was read.
+    Unchanged,
+    /// Another transaction has updated it: its key and its stored value now.
+    Updated(Bytes, Bytes),
+    /// Another transaction has deleted it, or SKIP LOCKED leaves it out.
+    Absent,
+    /// This transaction has changed it since the statement began.
+    SelfModified(OwnChange),
+}
+
+impl RowLocking {
+    /// A request for existing rows. A wait ends after `lock_timeout`.
+    pub fn request(&self, mode: RowLockMode, on_locked: OnLocked) -> RowLock {
+        let on_locked = match (on_locked, self.timeout) {
+            (OnLocked::Wait, Some(timeout)) => OnLocked::WaitFor(timeout),
+            (other, _) => other,
+        };
+        RowLock { mode, on_locked, absent: false, label: self.label.clone() }
+    }
+
+    /// Locks rows without waiting, up to the first that another transaction holds. The later rows stay free: to hold them while
+    /// waiting for an earlier one could be a deadlock that locking row by row does not have.
+    pub async fn lock_free_prefix(
+        &self,
+        txn: &Txn,
+        mut wanted: &[(Bytes, RowLockMode)],
+        absent: bool,
+    ) -> SqlResult<Vec<LockedRow>> {
+        loop {
+            let (place, mut rows) = (txn.lock_place(), vec![LockedRow::default(); wanted.len()]);
+            for mode in BTreeSet::from_iter(wanted.iter().map(|(_, mode)| *mode)) {
+                let positions = || (0..wanted.len()).filter(move |at| wanted[*at].1 == mode);
+                let keys = Vec::from_iter(positions().map(|at| wanted[at].0.clone()));
+                let locked = txn.lock_rows(&keys, &RowLock { absent, ..self.request(mode, OnLocked::Skip) }).await?;
+                positions().zip(locked).for_each(|(at, row)| rows[at] = row);
+            }
+            let free = rows.iter().take_while(|row| !row.skipped).count();
+            if rows[free..].iter().all(|row| row.skipped) {
+                rows.truncate(free);
+                return Ok(rows);
+            }
+            txn.restore_locks(place).await;
+            wanted = &wanted[..free];
+        }
+    }
+
+    /// Compares a locked row with the snapshot of `txn`, and follows it if its key has changed. 40001 for a changed row in a transaction
+    /// with one snapshot, and for a row that has moved to another partition.
+    pub async fn version(
+        &self,
+        txn: &Txn,
+        table: &TableDescriptor,
+        key: &Bytes,
+        mut row: LockedRow,
+        lock: &RowLock,
+    ) -> SqlResult<RowVersion> {
+        if let Some(version) = known_version(txn.read_ts().await?, &row) {
+            return Ok(version);
+        }
+        if lock.mode == RowLockMode::KeyShare && row.fate == RowFate::Same {
+            ignore_non_key_updates(txn, table, std::slice::from_ref(key), std::slice::from_mut(&mut row)).await?;
+            if row.commit_ts == Timestamp::ZERO {
+                return Ok(RowVersion::Unchanged);
+            }
+        }
+        if self.isolation.keeps_snapshot() {
+            return Err(concurrent_change());
+        }
+        let (key, row) = txn.follow_row(key.clone(), row, lock).await.map_err(|error| lock_error(table, error))?;
+        Ok(match row.value {
+            _ if row.fate == RowFate::Untraceable => return Err(moved_away()),
+            _ if row.own_change != OwnChange::None => RowVersion::SelfModified(row.own_change),
+            Some(value) if !row.skipped => RowVersion::Updated(key, value),
+            _ => RowVersion::Absent,
+        })
+    }
+
+    /// Locks rows of a table and reads them as they are now. `absent`: keys without a row, too. 40001 when the transaction keeps to one
+    /// snapshot and a row has changed since; 55P03 after `lock_timeout`.
+    pub async fn lock(&self, txn: &Txn, keys: &[Bytes], mode: RowLockMode, absent: bool) -> SqlResult<Vec<LockedRow>> {
+        let lock = RowLock { absent, ..self.request(mode, OnLocked::Wait) };
+        let rows = txn.lock_rows(keys, &lock).await?;
+        self.check(txn, &rows)?;
+        Ok(rows)
+    }
+
+    /// [`Self::lock`] for rows that are free. `Err` has the key of the first row that another transaction holds, or has changed since the
+    /// transaction's one snapshot. PostgreSQL checks the new values of that row before it waits or fails.
+    pub async fn try_lock(
+        &self,
+        txn: &Txn,
+        keys: &[Bytes],
+        mode: RowLockMode,
+    ) -> SqlResult<Result<Vec<LockedRow>, Bytes>> {
+        let lock = self.request(mode, OnLocked::Refuse);
+        let rows = match txn.lock_rows(keys, &lock).await {
+            Err(kv::Error::RowLocked { key, .. }) => return Ok(Err(key)),
+            other => other?,
+        };
+        Ok(match rows.iter().position(|row| self.is_changed(txn, row)) {
+            Some(at) => Err(keys[at].clone()),
+            None => Ok(rows),
+        })
+    }
+
+    /// Locks rows as a locking clause says, and reads them as they are now.
+    pub async fn lock_as(
+        &self,
+        txn: &Txn,
+        table: &TableDescriptor,
+        keys: &[Bytes],
+        mode: RowLockMode,
+        on_locked: OnLocked,
+    ) -> SqlResult<Vec<LockedRow>> {
+        let mut rows =
+            txn.lock_rows(keys, &self.request(mode, on_locked)).await.map_err(|error| lock_error(table, error))?;
+        if mode == RowLockMode::KeyShare && self.isolation.keeps_snapshot() {
+            Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
+        }
+        self.check(txn, &rows)?;
+        Ok(rows)
+    }
+
+    fn is_changed(&self, txn: &Txn, row: &LockedRow) -> bool {
+        self.isolation.keeps_snapshot() && !row.skipped && row.commit_ts > txn.first_snapshot()
+    }
+
+    /// 40001 when the transaction keeps to one snapshot and one of these rows has changed since.
+    pub(crate) fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
+        match rows.iter().any(|row| self.is_changed(txn, row)) {
+            true => Err(concurrent_change()),
+            false => Ok(()),
+        }
+    }
+}
+
+/// [`RowLocking::version`] of a row that no other transaction has changed since `snapshot`; `None` for any other row.
+pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
+    match row {
+        LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
+        _ if row.fate != RowFate::Same => None,
+        _ if row.own_change != OwnChange::None => Some(RowVersion::SelfModified(row.own_change)),
+        _ if row.commit_ts > snapshot => None,
+        LockedRow { value: None, .. } => Some(RowVersion::Absent),
+        _ => Some(RowVersion::Unchanged),
+    }
+}
+
+/// The error of a request for rows of `table`: 55P03 for NOWAIT.
+pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
+    let kv::Error::RowLocked { .. } = error else { return error.into() };
+    SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
+}
+
+/// 40001 for a row that is [`RowFate::Untraceable`].
+pub fn moved_away() -> SqlError {
+    let message = "tuple to be locked was already moved to another partition due to concurrent update";
+    SqlError::new(SqlState::SERIALIZATION_FAILURE, message)
+}
+
+fn concurrent_change() -> SqlError {
+    SqlError::serialization("Another transaction changed a row since this one began.")
+}
+
+/// 40001 for a duplicate that another transaction has committed where this serializable transaction has read (manual, 13.2.3).
+pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
+    match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
+        true => Err(SqlError::serialization("Another transaction inserted a key that this one has read as absent.")),
+        false => Ok(()),
+    }
+}
+
+/// FOR KEY SHARE does not conflict with an update that keeps the row's keys. Such rows are put back as the snapshot has them.
+async fn ignore_non_key_updates(
+    txn: &Txn,
+    table: &TableDescriptor,
+    keys: &[Bytes],
+    rows: &mut [LockedRow],
+) -> SqlResult<()> {
+    let codec = TableCodec::new(table);
+    for (key, row) in keys.iter().zip(rows) {
+        if row.commit_ts > txn.first_snapshot()
+            && let Some(newest) = &row.value
+            && let Some(seen) = txn.get(key).await?
+            && !unique_values_differ(table, &codec.decode(key, &seen)?, &codec.decode(key, newest)?)
+        {
+            *row = LockedRow { value: Some(seen), ..LockedRow::default() };
+        }
+    }
+    Ok(())
+}
+
+/// The positions of the columns of the unique indexes that a foreign key could reference.
+pub fn unique_columns(table: &TableDescriptor) -> impl Iterator<Item = usize> {
+    table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns).map(|column| column.at)
+}
+
+/// Whether two versions of a row differ in one of the [`unique_columns`].
+pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
+    unique_columns(table).any(|at| old.get(at) != new.get(at))
+}
+
+/// For a statement that runs without locks: 40001 if another transaction holds one of these rows or has changed it. The session then
+/// repeats the statement with locks.
+pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
+    let lock =
+        RowLock { mode: RowLockMode::NoKeyUpdate, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
+    let (locked, snapshot) = (txn.lock_rows(keys, &lock).await?, txn.read_ts().await?);
+    if locked.iter().any(|row| row.skipped || row.commit_ts > snapshot) {
+        return Err(restless());
+    }
+    Ok(())
+}
+
+/// 40001 when [`MAX_ROUNDS`] were not enough.
+pub fn restless() -> SqlError {
+    SqlError::serialization("The rows that the statement changes went on changing.")
+}

@@ -1,0 +1,30 @@
+//! Writing rows: the sinks of INSERT, UPDATE, DELETE, MERGE and COPY.
+//!
+//! A sink takes rows of datums in the descriptor's column order. Where the rows come from is not its affair:
+//!
+//! ```text
+//!   key plans, COPY, foreign-key actions ─► Target::{insert, update, delete} ─┬─► RowWriter ─► PendingKeys::verify
+//!   the executor, row by row ─────────────────────────────────────────────────┘
+//!   bulk loads, table rewrites ───────────► BulkWriter::push
+//! ```
+//!
+//! Foreign keys and deferrable constraints follow at the end of the statement: [`crate::constraint`].
+
+mod batch;
+pub mod bulk;
+pub mod conflict;
+pub mod loader;
+pub mod locking;
+mod pending_keys;
+mod row_ids;
+mod row_writer;
+pub mod special_indexes;
+pub mod target;
+
+pub use batch::WriteOptions;
+pub use bulk::BulkWriter;
+pub use locking::{Certainty, Isolation, RowLocking};
+pub use pending_keys::PendingKeys;
+pub use row_ids::RowIds;
+pub use row_writer::{NewVersion, RowWriter, sequential_order};
+pub use target::Target;

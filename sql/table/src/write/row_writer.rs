@@ -1,0 +1,214 @@
+//! Puts one row and its index entries into a transaction's buffer, without a request to any store.
+//!
+//! The caller has locked an old row, or leaves its conflicts to the commit. That also protects the entries that end with the row's key.
+//! Other rows may want a unique key, so those go to [`PendingKeys`], which locks and checks many at once.
+//!
+//! An index that is not public yet is written like the others, and its entries are locked against its backfill. An index that is
+//! only pruned gets no new entries: a gateway that does not know it may change the row next, and would leave them behind.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult},
+    planted::{Plant, Planted},
+    types::Datum,
+};
+use kv::Txn;
+
+use super::{PendingKeys, Target, target::Change};
+use crate::{
+    codec::{Entry, IndexCodec},
+    expression::Evaluator,
+};
+
+/// Writes rows that have passed [`Target::check_row`].
+pub struct RowWriter<'a> {
+    /// The table.
+    pub target: &'a Target,
+    /// A handle that reads the transaction's newest writes.
+    pub txn: &'a Txn,
+    /// The table's keys that are still to be locked and checked.
+    pub pending: &'a mut PendingKeys,
+    /// Computes the keys of indexes over expressions.
+    pub evaluator: &'a dyn Evaluator,
+    /// The gateway's bug, if a test has planted one.
+    pub plant: Plant,
+}
+
+/// The second half of an update: what is still to be written after the old keys have gone.
+pub struct NewVersion {
+    /// The row's key.
+    pub key: Bytes,
+    /// The row's value, if its key is new.
+    value: Option<Bytes>,
+    /// Each entry with the position of its index in [`Target::indexes`].
+    entries: Vec<(usize, Entry)>,
+    /// The unique keys that the old version has given up.
+    freed: Vec<Bytes>,
+}
+
+impl NewVersion {
+    /// The keys that it takes, and that no other row may have.
+    pub fn unique_keys(&self) -> impl Iterator<Item = &Bytes> {
+        let entries = self.entries.iter().filter(|(_, entry)| entry.unique).map(|(_, entry)| &entry.key);
+        self.value.iter().map(|_| &self.key).chain(entries)
+    }
+}
+
+impl RowWriter<'_> {
+    /// Adds a row and returns its key. The keys in `reserved` are locked and known to be free. 23505 for a key in the buffer.
+    pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
+        let target = self.target;
+        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
+        // A row id is nobody else's.
+        if target.table.primary_key.is_some() && !reserved.contains(&key) {
+            self.pending.add_new(self.txn, &key, &key);
+        }
+        self.put_unique(&key, value, row)?;
+        for index in target.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
+            for entry in index.entries(row, &key, self.evaluator)? {
+                if entry.unique && !reserved.contains(&entry.key) {
+                    self.pending.add_new(self.txn, &entry.key, &key);
+                }
+                self.put_entry(index, entry, row)?;
+            }
+        }
+        Ok(key)
+    }
+
+    /// Removes a row. `moves`: it goes to another partition.
+    pub fn delete(&mut self, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<()> {
+        match moves {
+            true => self.txn.delete_moved(key.clone(), None)?,
+            false => self.txn.delete(key.clone())?,
+        }
+        for index in &self.target.indexes {
+            for entry in index.entries(row, key, self.evaluator)? {
+                self.delete_entry(index, entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the keys that a row does not keep. Rows can take each other's keys if all of them begin before one finishes.
+    pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
+        let (target, Change { old_key, old, row }) = (self.target, change);
+        let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
+        let mut new = NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new() };
+        if key == *old_key {
+            self.txn.put(key, value)?;
+        } else {
+            self.txn.delete_moved(old_key.clone(), Some(key))?;
+            new.freed.push(old_key.clone());
+            new.value = Some(value);
+        }
+        for (at, index) in target.indexes.iter().enumerate() {
+            if new.value.is_none() && !index.is_affected(old, row) {
+                continue;
+            }
+            let before = index.entries(old, old_key, self.evaluator)?;
+            let mut gone = BTreeMap::from_iter(before.into_iter().map(|entry| (entry.key.clone(), entry)));
+            for entry in index.entries(row, &new.key, self.evaluator)? {
+                if gone.get(&entry.key) == Some(&entry) {
+                    gone.remove(&entry.key);
+                } else if !index.descriptor.only_pruned && !self.plant.has(Planted::ForgetEntry) {
+                    new.entries.push((at, entry));
+                }
+            }
+            if self.plant.has(Planted::KeepOldEntry) {
+                continue;
+            }
+            for entry in gone.into_values() {
+                new.freed.extend(entry.unique.then(|| entry.key.clone()));
+                self.delete_entry(index, entry)?;
+            }
+        }
+        Ok(new)
+    }
+
+    /// Adds the new keys of an updated row. 23505 for a key in the buffer.
+    pub fn finish_update(&mut self, new: NewVersion, row: &[Datum]) -> SqlResult<()> {
+        if let Some(value) = new.value {
+            self.pending.add_new(self.txn, &new.key, &new.key);
+            self.put_unique(&new.key, value, row)?;
+        }
+        for (at, entry) in new.entries {
+            if entry.unique {
+                self.pending.add_new(self.txn, &entry.key, &new.key);
+            }
+            self.put_entry(&self.target.indexes[at], entry, row)?;
+        }
+        Ok(())
+    }
+
+    fn put_unique(&self, key: &Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
+        match self.txn.insert(key.clone(), value) {
+            Err(kv::Error::AlreadyExists { .. }) => Err(duplicate_of(self.target, key, row)),
+            other => Ok(other?),
+        }
+    }
+
+    fn put_entry(&mut self, index: &IndexCodec, entry: Entry, row: &[Datum]) -> SqlResult<()> {
+        self.pending.entries += 1;
+        if entry.unique {
+            return self.put_unique(&entry.key, entry.value, row);
+        }
+        if index.descriptor.public {
+            return Ok(self.txn.put_covered(entry.key, entry.value)?);
+        }
+        self.pending.add_lock(&entry.key);
+        Ok(self.txn.put(entry.key, entry.value)?)
+    }
+
+    fn delete_entry(&mut self, index: &IndexCodec, entry: Entry) -> SqlResult<()> {
+        self.pending.entries += 1;
+        if index.descriptor.public && !entry.unique {
+            return Ok(self.txn.delete_covered(entry.key)?);
+        }
+        self.pending.add_lock(&entry.key);
+        Ok(self.txn.delete(entry.key)?)
+    }
+}
+
+/// 23505 for one of the unique keys of a row, with the values as that row spells them.
+pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlError {
+    target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
+}
+
+/// The positions of `updates` in an order in which each row takes a key only after another has given it up.
+///
+/// PostgreSQL accepts `SET id = id + 1` if the heap happens to have such an order. Rows here have no order but their keys', so the
+/// statement always succeeds, and foreign keys see the rows in this order. Rows that take each other's keys in a circle have no such
+/// order: 23505 if a foreign key references their table.
+pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usize>> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum Visit {
+        New,
+        Open,
+        Done,
+    }
+    let referenced = updates.iter().enumerate().filter(|(_, (target, _))| !target.table.family.referrers.is_empty());
+    let holders = BTreeMap::from_iter(referenced.flat_map(|(at, (_, new))| new.freed.iter().map(move |key| (key, at))));
+    let (mut visits, mut order) = (vec![Visit::New; updates.len()], Vec::with_capacity(updates.len()));
+    let mut stack = Vec::from_iter((0..updates.len()).rev());
+    while let Some(at) = stack.pop() {
+        if visits[at] == Visit::Done {
+            continue;
+        }
+        let (target, new) = updates[at];
+        let mut earlier = new.unique_keys().filter_map(|key| Some((key, *holders.get(key)?)));
+        match earlier.find(|(_, holder)| *holder != at && visits[*holder] != Visit::Done) {
+            Some((key, holder)) if visits[holder] == Visit::Open => return Err(target.duplicate_key(key)),
+            Some((_, holder)) => {
+                visits[at] = Visit::Open;
+                stack.extend([at, holder]);
+            }
+            None => {
+                visits[at] = Visit::Done;
+                order.push(at);
+            }
+        }
+    }
+    Ok(order)
+}

@@ -1,0 +1,288 @@
+//! A table that rows are written to. Every new row passes [`Target::check_row`] on its way into a transaction or a bulk load.
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::{CheckDescriptor, PRIMARY_INDEX},
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    types::{Datum, FormatSettings, text},
+};
+use kv::{RowLockMode, Txn};
+
+use super::{locking::unique_values_differ, special_indexes};
+use crate::{
+    codec::{IndexCodec, TableCodec},
+    descriptor_cache::DescriptorCache,
+    expression::{Check, Evaluator},
+};
+
+/// Longest values a message shows, in characters.
+const SHOWN_ROW: usize = 64;
+
+/// A table and how its rows are stored.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The table.
+    pub table: Table,
+    /// Its rows' form.
+    pub codec: TableCodec,
+    /// Its secondary indexes, those that are not public yet too.
+    pub indexes: Vec<IndexCodec>,
+    /// Its CHECK constraints.
+    pub checks: Vec<Check>,
+    /// What all rows of a partition are.
+    partition: Option<Check>,
+    /// The rows are stored rows in a new form. Errors are worded as those of ALTER TABLE.
+    is_rewrite: bool,
+}
+
+/// A constraint on single rows that a row does not meet.
+#[derive(Clone, Copy, Debug)]
+pub enum Violation<'a> {
+    /// NOT NULL of the column at this position.
+    NotNull(usize),
+    /// The CHECK constraint of this name.
+    Check(&'a str),
+    /// The bound of the partition.
+    Partition,
+}
+
+/// A row that UPDATE changes.
+#[derive(Clone, Debug)]
+pub struct Change {
+    /// The key it had.
+    pub old_key: Bytes,
+    /// What it was; empty where the table has no secondary index and no part in a foreign key.
+    pub old: Vec<Datum>,
+    /// What it becomes.
+    pub row: Vec<Datum>,
+}
+
+impl Target {
+    /// For a table.
+    pub fn new(table: Table) -> Self {
+        let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
+        let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
+        let (checks, partition) = conditions(&table);
+        Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
+    }
+
+    /// [`Target::new`], made once for each descriptor.
+    pub fn of(table: &Table) -> Arc<Self> {
+        static TARGETS: LazyLock<DescriptorCache<Target>> = LazyLock::new(DescriptorCache::default);
+        TARGETS.get(table, || Target::new(Arc::clone(table)))
+    }
+
+    /// For the copy of a table's rows that a schema change makes. Of the conditions on rows, only `checks` may have become false.
+    pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
+        tracing::trace!(write_path = "rewrite");
+        Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
+    }
+
+    /// Makes room in the transaction's memory, if that is needed; 23505 for a new key that turns out to exist.
+    pub async fn make_room(&self, txn: &Txn) -> SqlResult<()> {
+        match txn.make_room().await {
+            Err(kv::Error::AlreadyExists { key }) => Err(self.duplicate_key(&key)),
+            other => Ok(other?),
+        }
+    }
+
+    /// The row as it was, for [`Change::old`].
+    pub fn kept(&self, row: &[Datum]) -> Vec<Datum> {
+        if self.indexes.is_empty() && !self.table.is_linked() { Vec::new() } else { row.to_vec() }
+    }
+
+    /// The lock that an UPDATE takes: as in PostgreSQL a weaker one when the value of no key changes (manual, 13.3.2).
+    pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
+        match changes.iter().any(|change| self.changes_key(change)) {
+            true => RowLockMode::KeyWrite,
+            false => RowLockMode::NoKeyWrite,
+        }
+    }
+
+    /// Whether an update changes the row's key, or a value that a foreign key could reference.
+    pub fn changes_key(&self, change: &Change) -> bool {
+        unique_values_differ(&self.table, &change.old, &change.row)
+            || self.table.key.iter().any(|at| change.row[*at].is_null())
+            || !self.codec.key(&change.row).is_ok_and(|key| key == change.old_key)
+    }
+
+    /// Whether the table is no partition, or the row lies within its bound.
+    pub fn is_within_bound(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
+        self.partition.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
+    }
+
+    /// The constraints that a row does not meet, in PostgreSQL's order. The error is that of a condition whose evaluation has failed.
+    pub fn violations<'a>(
+        &'a self,
+        row: &'a [Datum],
+        evaluator: &'a dyn Evaluator,
+    ) -> impl Iterator<Item = (Violation<'a>, Option<SqlError>)> {
+        let columns = self.table.columns.iter().zip(row).enumerate();
+        let nulls = columns.filter(|(_, (column, value))| !column.nullable && value.is_null());
+        let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
+        let conditions = checks.chain(self.partition.iter().map(|bound| (Violation::Partition, bound)));
+        let failed = conditions.filter_map(move |(violation, check)| match check.holds(row, evaluator) {
+            Ok(true) => None,
+            other => Some((violation, other.err())),
+        });
+        nulls.map(|(at, _)| (Violation::NotNull(at), None)).chain(failed)
+    }
+
+    /// 23502 for a NULL where none may be, 23514 for a CHECK that is false and for a row outside of its partition.
+    pub fn check_row(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<()> {
+        let (table, Some((violation, error))) = (&self.table, self.violations(row, evaluator).next()) else {
+            return Ok(());
+        };
+        Err(error.unwrap_or_else(|| match violation {
+            Violation::NotNull(at) if self.is_rewrite => contains_null(table, at),
+            Violation::Check(name) if self.is_rewrite => violated_by_some_row(table, name),
+            Violation::NotNull(at) => not_null(table, &table.columns[at].name).with_detail(failing_row(table, row)),
+            Violation::Check(name) => {
+                let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
+                SqlError::new(SqlState::CHECK_VIOLATION, message)
+                    .with_detail(failing_row(table, row))
+                    .with_table(&table.schema, &table.name)
+                    .with_constraint(name)
+            }
+            Violation::Partition => outside(table, row),
+        }))
+    }
+
+    /// 23505 for a row whose key exists.
+    pub fn duplicate(&self, row: &[Datum]) -> SqlError {
+        duplicate(&self.table, row)
+    }
+
+    /// 23505 for a row whose entry with this key another row has.
+    pub fn duplicate_in(&self, index: &IndexCodec, key: &Bytes, row: &[Datum]) -> SqlError {
+        if index.labels().is_some() {
+            return self.duplicate_key(key);
+        }
+        let positions = index.form().columns().iter().map(|(at, _)| *at);
+        let values: Vec<(usize, &Datum)> = positions.map(|at| (at, &row[at])).collect();
+        violated(&self.table, &index.descriptor.name, &values)
+    }
+
+    /// The secondary index that a key of this table belongs to.
+    pub(super) fn index_of(&self, key: &[u8]) -> Option<&IndexCodec> {
+        let id = proto::keyspace::split_prefix(key).map_or(PRIMARY_INDEX, |(_, _, index, _)| index);
+        self.indexes.iter().find(|index| index.descriptor.id == id)
+    }
+
+    /// What a commit says about a key of this table that exists.
+    pub fn duplicate_key(&self, key: &Bytes) -> SqlError {
+        if let Some(index) = self.index_of(key) {
+            return match index.values(key) {
+                Ok(values) if let Some(labels) = index.labels() => {
+                    let shown = |(value, (_, column)): (&Datum, &(usize, crate::codec::key::KeyColumn))| {
+                        let mut out = String::new();
+                        text::format(value, column.pg_type.plain(), &FormatSettings::default(), &mut out);
+                        if value.is_null() { "null".to_owned() } else { out }
+                    };
+                    let values: Vec<String> = values.iter().zip(index.form().columns()).map(shown).collect();
+                    let detail = format!("Key ({})=({}) already exists.", labels.join(", "), values.join(", "));
+                    violated(&self.table, &index.descriptor.name, &[]).with_detail(detail)
+                }
+                Ok(values) => {
+                    let positions = index.form().columns().iter().map(|(at, _)| *at);
+                    violated(&self.table, &index.descriptor.name, &positions.zip(&values).collect::<Vec<_>>())
+                }
+                Err(error) => error,
+            };
+        }
+        let row = match self.codec.decode_key(key) {
+            Ok(row) => row,
+            Err(error) => return error,
+        };
+        self.duplicate(&row)
+    }
+}
+
+/// A table's CHECK constraints, and the condition of its partition bound. Compiled once for each descriptor.
+fn conditions(table: &Table) -> (Vec<Check>, Option<Check>) {
+    static COMPILED: LazyLock<DescriptorCache<(Vec<Check>, Option<Check>)>> = LazyLock::new(DescriptorCache::default);
+    if table.checks.is_empty() && table.family.partition.is_none() {
+        return (Vec::new(), None);
+    }
+    Arc::unwrap_or_clone(COMPILED.get(table, || {
+        let bound = table.family.partition.as_ref().map(|own| CheckDescriptor::unnamed(own.constraint.clone()));
+        (table.checks.iter().map(|check| Check::new(table, check)).collect(), bound.map(|own| Check::new(table, &own)))
+    }))
+}
+
+/// 23502.
+pub fn not_null(table: &TableDescriptor, column: &str) -> SqlError {
+    SqlError::new(
+        SqlState::NOT_NULL_VIOLATION,
+        format!("null value in column \"{column}\" of relation \"{}\" violates not-null constraint", table.name),
+    )
+    .with_table(&table.schema, &table.name)
+    .with_column(column)
+}
+
+/// 23514 for a row that belongs to another partition.
+pub fn outside(table: &TableDescriptor, row: &[Datum]) -> SqlError {
+    let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
+    SqlError::new(SqlState::CHECK_VIOLATION, message)
+        .with_detail(failing_row(table, row))
+        .with_table(&table.schema, &table.name)
+}
+
+/// 23502 for rows that have a NULL in a column that is to have none.
+pub fn contains_null(table: &TableDescriptor, at: usize) -> SqlError {
+    let column = &table.columns[at].name;
+    let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+    SqlError::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&table.schema, &table.name).with_column(column)
+}
+
+/// 23514 for a stored row that violates a CHECK constraint.
+pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
+    let message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
+    SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name).with_constraint(name)
+}
+
+/// A value as messages show it.
+pub(crate) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
+    if datum.is_null() {
+        return "null".into();
+    }
+    let mut out = String::new();
+    text::format(datum, column.column_type, &FormatSettings::default(), &mut out);
+    if out.chars().count() > SHOWN_ROW {
+        out = out.chars().take(SHOWN_ROW).collect::<String>() + "...";
+    }
+    out
+}
+
+/// The detail of an error about a row.
+pub fn failing_row(table: &TableDescriptor, row: &[Datum]) -> String {
+    failing_columns(table, row, table.visible().map(|(at, _)| at))
+}
+
+/// [`failing_row`] with the columns at these positions.
+pub fn failing_columns(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> String {
+    let values: Vec<String> = positions.map(|at| shown(&row[at], &table.columns[at])).collect();
+    format!("Failing row contains ({}).", values.join(", "))
+}
+
+/// 23505 for a row of `table` whose key exists.
+pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
+    let values: Vec<(usize, &Datum)> = table.key.iter().map(|at| (*at, &row[*at])).collect();
+    violated(table, table.primary_key.as_deref().unwrap_or_default(), &values)
+}
+
+fn violated(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
+    let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
+    let values: Vec<String> = values.iter().map(|(at, value)| shown(value, &table.columns[*at])).collect();
+    SqlError::new(
+        SqlState::UNIQUE_VIOLATION,
+        format!("duplicate key value violates unique constraint \"{constraint}\""),
+    )
+    .with_detail(format!("Key ({})=({}) already exists.", names.join(", "), values.join(", ")))
+    .with_table(&table.schema, &table.name)
+    .with_constraint(constraint)
+}

@@ -1,5 +1,0 @@
--- Kind moved_row_reference of tests/known_failures.txt.
-\set VERBOSITY sqlstate
-CREATE TABLE t (id int PRIMARY KEY, ref int REFERENCES t ON UPDATE CASCADE) PARTITION BY LIST (id);
-CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t DEFAULT; INSERT INTO t VALUES (1, 1);
-UPDATE t SET id = 2;

@@ -1,7 +1,0 @@
--- Kind with_part_order of tests/known_failures.txt: the action of the main statement comes before the check of an unread part.
-\set VERBOSITY sqlstate
-\pset format unaligned
-\pset tuples_only on
-CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE c (ref int REFERENCES p ON DELETE CASCADE); INSERT INTO p VALUES (1);
-WITH i AS (INSERT INTO c VALUES (1)) DELETE FROM p;
-SELECT count(*) FROM p;
