@@ -30,6 +30,12 @@ impl LocalSession {
         LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default() }
     }
 
+    /// Lets the session run only while its call is polled. On a runtime with one thread, sessions then interleave in a fixed order.
+    #[must_use]
+    pub fn in_lockstep(self) -> Self {
+        LocalSession { thread: SessionThread::in_lockstep(), ..self }
+    }
+
     async fn call<T: Send + 'static>(
         &mut self,
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,

@@ -47,13 +47,19 @@ thread_local! {
 #[derive(Default)]
 pub struct SessionThread {
     on_start: Option<fn()>,
+    is_lockstep: bool,
     worker: Option<Worker>,
 }
 
 impl SessionThread {
     /// Each new thread calls `on_start` first.
     pub fn new(on_start: fn()) -> Self {
-        SessionThread { on_start: Some(on_start), worker: None }
+        SessionThread { on_start: Some(on_start), ..SessionThread::default() }
+    }
+
+    /// Its threads run only while the task is polled, also on a tokio runtime.
+    pub(crate) fn in_lockstep() -> Self {
+        SessionThread { is_lockstep: true, ..SessionThread::default() }
     }
 
     /// Runs a future that uses a [`crate::Session`]. Dropping the call fails the waits of the future, and then drops it.
@@ -76,7 +82,8 @@ impl SessionThread {
                 if !needs_thread.await {
                     break;
                 }
-                let Some(worker) = self.worker.take().or_else(|| Worker::start(self.on_start, ended_threads)) else {
+                let start = || Worker::start(self.on_start, self.is_lockstep, ended_threads);
+                let Some(worker) = self.worker.take().or_else(start) else {
                     offer = Offer::Failed;
                     continue;
                 };

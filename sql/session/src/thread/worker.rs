@@ -20,9 +20,10 @@ pub(super) struct Worker {
 
 impl Worker {
     /// `None` when the system refuses a thread.
-    pub fn start(on_start: Option<fn()>, predecessors: u32) -> Option<Self> {
+    pub fn start(on_start: Option<fn()>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
-        let waiter = Arc::new(Waiter { is_lockstep: runtime.is_none(), predecessors, ..Waiter::default() });
+        let is_lockstep = is_lockstep || runtime.is_none();
+        let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
         let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
         let thread = Builder::new()
             .name("session".to_owned())

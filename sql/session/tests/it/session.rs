@@ -78,7 +78,7 @@ impl<'a> Sessions<'a> {
             slot => {
                 let mut session = match slot {
                     Some(Slot::Idle(session)) => session,
-                    _ => Box::new(support::connect(&self.gateway)),
+                    _ => Box::new(support::connect(&self.gateway).in_lockstep()),
                 };
                 let (sql, data) = (sql.to_owned(), data.map(str::to_owned));
                 let task = self.runtime.spawn(async move {
