@@ -1,86 +1,113 @@
 //! Latches: commands that write the same key take turns, first come first served. PURE.
 //!
 //! A command takes the latches of all its keys at once, in one step, before it reads what it decides on, and keeps
-//! them until what it decided is applied. Keys are hashed onto slots; two keys that share a slot only wait longer.
+//! them until what it decided is applied. A latch is named by a 64-bit hash of its key, so a command with thousands of keys
+//! holds up only those that write one of them.
 //!
 //! ```text
-//!   slot 3   [cmd 1] cmd 4          cmd 1 holds 3 and 7 and runs
-//!   slot 7   [cmd 1] cmd 2 cmd 4    cmd 2 is at the front of 5 but not of 7: it waits
-//!   slot 5   [cmd 2]                cmd 4 waits for both
+//!   key a   [cmd 1] cmd 4          cmd 1 holds a and c and runs
+//!   key c   [cmd 1] cmd 2 cmd 4    cmd 2 is at the front of b but not of c: it waits
+//!   key b   [cmd 2]                cmd 4 waits for both
 //! ```
 //!
 //! A command joins all its queues in one step, so queues agree on the order of any two commands: no cycle, no deadlock.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, HashMap, hash_map::Entry},
+    hash::{BuildHasherDefault, Hasher},
+};
 
-/// Names a command.
+use smallvec::SmallVec;
+
+/// Names a command. No id is used twice.
 pub type CommandId = u64;
 
 /// The queues.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Latches {
-    slots: Vec<VecDeque<CommandId>>,
-    /// How many more slots a waiting command has to come to the front of, and the slots it is in.
-    commands: BTreeMap<CommandId, Held>,
+    /// By the hash of the key; none is empty.
+    queues: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
+    commands: BTreeMap<CommandId, Command>,
+    /// The commands that want every key.
+    barriers: Vec<CommandId>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Command {
+    /// Queues that it is not at the front of, and commands that it follows.
     missing: usize,
-    slots: Vec<usize>,
+    hashes: Vec<u64>,
+    /// Later commands that wait for this one, because either is a barrier.
+    followers: Vec<CommandId>,
+}
+
+/// Spreads a key's [`hash`] over all bits.
+#[derive(Default)]
+struct KeyHasher(u64);
+
+impl Hasher for KeyHasher {
+    fn write(&mut self, key: &[u8]) {
+        self.0 = hash(key);
+    }
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+    fn finish(&self) -> u64 {
+        self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26)
+    }
 }
 
 impl Latches {
-    /// With this many slots, a power of two. More slots: fewer keys that wait without need.
-    pub fn new(slots: usize) -> Self {
-        assert!(slots.is_power_of_two(), "slots are chosen by the low bits of a hash");
-        Latches { slots: (0..slots).map(|_| VecDeque::new()).collect(), commands: BTreeMap::new() }
-    }
-
     /// Queues a command for its keys. `true`: it holds all of them and may run; otherwise a later `release` names it.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
-        let mask = self.slots.len() - 1;
-        let mut slots: Vec<usize> = keys.into_iter().map(|key| hash(key) as usize & mask).collect();
-        slots.sort_unstable();
-        slots.dedup();
-        self.join(id, slots)
+        let (hashes, mut missing) = (Vec::from_iter(keys.into_iter().map(hash)), self.barriers.len());
+        for hash in &hashes {
+            let queue = self.queues.entry(*hash).or_default();
+            if queue.last() != Some(&id) {
+                missing += usize::from(!queue.is_empty());
+                queue.push(id);
+            }
+        }
+        for barrier in &self.barriers {
+            self.commands.get_mut(barrier).expect("a barrier is a command").followers.push(id);
+        }
+        self.add(id, hashes, missing)
     }
 
     /// The same for every key there is: a command that changes a whole range at once. Rare.
     pub fn acquire_all(&mut self, id: CommandId) -> bool {
-        self.join(id, (0..self.slots.len()).collect())
+        self.commands.values_mut().for_each(|earlier| earlier.followers.push(id));
+        self.barriers.push(id);
+        self.add(id, Vec::new(), self.commands.len())
     }
 
-    fn join(&mut self, id: CommandId, slots: Vec<usize>) -> bool {
-        let mut missing = 0;
-        for &slot in &slots {
-            missing += usize::from(!self.slots[slot].is_empty());
-            self.slots[slot].push_back(id);
-        }
-        let before = self.commands.insert(id, Held { missing, slots });
+    fn add(&mut self, id: CommandId, hashes: Vec<u64>, missing: usize) -> bool {
+        let before = self.commands.insert(id, Command { missing, hashes, followers: Vec::new() });
         assert!(before.is_none(), "command {id} takes latches twice");
         missing == 0
     }
 
-    /// Leaves all queues, whether the command ran or gave up waiting. Names the commands that may run now, in order.
+    /// Leaves all queues, whether the command ran or gave up waiting. Names the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
-        let Some(held) = self.commands.remove(&id) else { return Vec::new() };
-        let mut ready = Vec::new();
-        for slot in held.slots {
-            let queue = &mut self.slots[slot];
-            if queue.front() != Some(&id) {
-                queue.retain(|&waiting| waiting != id);
-                continue;
-            }
-            queue.pop_front();
-            let Some(next) = queue.front() else { continue };
-            let waiting = self.commands.get_mut(next).expect("whoever waits is known");
-            waiting.missing -= 1;
-            if waiting.missing == 0 {
-                ready.push(*next);
+        let Some(Command { hashes, followers: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
+        self.barriers.retain(|barrier| *barrier != id);
+        for hash in hashes {
+            let Entry::Occupied(mut entry) = self.queues.entry(hash) else { continue };
+            let queue = entry.get_mut();
+            let Some(at) = queue.iter().position(|waiting| *waiting == id) else { continue };
+            queue.remove(at);
+            next.extend(queue.first().filter(|_| at == 0));
+            if queue.is_empty() {
+                entry.remove();
             }
         }
-        ready
+        next.retain(|id| {
+            self.commands.get_mut(id).is_some_and(|waiting| {
+                waiting.missing -= 1;
+                waiting.missing == 0
+            })
+        });
+        next
     }
 
     /// Commands that hold latches or wait for some.
@@ -95,7 +122,6 @@ impl Latches {
 }
 
 /// FNV-1a: the same in every run, unlike the standard hasher's random keys.
-/// FNV-1a: where a key has its slot.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     key.iter().fold(0xcbf2_9ce4_8422_2325, |h, &byte| (h ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -170,7 +170,14 @@ impl Steps {
             return Err(refused("no key divides the region"));
         }
         let new = keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids));
-        self.store.split(target, new.collect()).await?;
+        let term = || self.store.status(region.id).map(|status| status.view.term);
+        let before = term();
+        let parts = self.store.split(target, new.collect()).await?;
+        if let Some(term) = term().filter(|after| Some(*after) == before) {
+            for child in parts.iter().filter(|part| part.id != region.id) {
+                self.service.region_split(kv::row_locks::Place { region: region.id, term }, child.id);
+            }
+        }
         Ok(())
     }
 

@@ -42,6 +42,12 @@ pub(crate) fn patience(lost: u32) -> Duration {
     FIRST_PATIENCE * (1 << lost.min(5))
 }
 
+/// The patience with a write of so many keys. To repeat a large one early only adds to the load that has made it slow.
+pub(crate) fn patience_for(keys: usize, usual: Duration) -> Duration {
+    const MANY_KEYS: usize = 512;
+    if keys >= MANY_KEYS { usual.max(patience(2)) } else { usual }
+}
+
 impl Backoff {
     /// While a leader is sought: an election takes on the order of a second, so up to a tenth of that.
     pub(crate) const ROUTING: Backoff =

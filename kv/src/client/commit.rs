@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -24,12 +27,14 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 
 use super::{
     COMMIT_MEMORY, Client, KnownReads, Route,
-    backoff::{Backoff, patience},
+    backoff::{Backoff, patience, patience_for},
     committer::{Committer, Effect, Event, Protocol, Repeat, Run, SendId},
+    conflicts::commit_horizon,
     held::Proof,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
     route::{Attempt, Deadline},
+    tracked_reads::TrackedReads,
     txn::CommitBound,
     validate::Validation,
 };
@@ -37,11 +42,13 @@ use super::{
 /// Bytes of mutations in one request at most: an entry of the Raft log should not hold up the entries behind it.
 pub(crate) const MAX_REQUEST_BYTES: usize = 512 << 10;
 /// Keys in one request at most, for the same reason.
-pub(crate) const MAX_REQUEST_KEYS: usize = 4096;
+pub(crate) const MAX_REQUEST_KEYS: usize = 2048;
 /// A transaction that writes no more keys than this meets another one's locks one by one.
 const FEW_KEYS: usize = 16;
 /// Requests of one commit under way at once.
 const MAX_PARALLEL: usize = 16;
+/// The same for full requests. More would only queue in a store's loop, before the heartbeats of its regions.
+pub(crate) const MAX_PARALLEL_FULL: usize = 4;
 
 /// What the requests of one commit share.
 pub(crate) struct CommitJob {
@@ -68,7 +75,7 @@ pub(crate) struct CommitJob {
 }
 
 /// What a serializable transaction has read; of others nothing.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Reads {
     /// Sorted, apart.
     pub(crate) spans: Vec<KeyRange>,
@@ -78,6 +85,42 @@ pub(crate) struct Reads {
     pub(crate) fresh: Option<Timestamp>,
     /// Of the versions it saw when it locked rows, the newest.
     pub(crate) newest: Timestamp,
+    /// Its entry in the conflict tracker.
+    pub(crate) tracked: Option<Box<TrackedReads>>,
+}
+
+impl Reads {
+    /// Of a transaction that begins to commit `mutations`, and has locked the rows of `proven`.
+    pub(crate) fn new(
+        txn: &super::Txn,
+        tracked: Option<Box<TrackedReads>>,
+        mutations: &[Mutation],
+        proven: &[Proof],
+    ) -> Self {
+        let snapshot = txn.first_snapshot();
+        let Some(mut tracked) = tracked.filter(|_| !txn.client().has(Planted::SkipValidation)) else {
+            return Reads { snapshot, ..Reads::default() };
+        };
+        let mut spans = tracked.begin_commit();
+        tracked.add_locked(proven.iter().map(|proof| &proof.key));
+        // As the snapshot has it, and not only as it was when it was locked.
+        let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
+        mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
+        Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
+    }
+
+    /// It must commit above a new timestamp, and so behind every reordered transaction that it may have missed.
+    pub(crate) fn keeps_commit_order(&self) -> bool {
+        self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
+    }
+
+    /// Tells the conflict tracker how the commit has ended, if that is known.
+    fn end(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
+        if let Some(tracked) = self.tracked.as_ref().filter(|_| !matches!(outcome, Err(Error::CommitUnknown(_)))) {
+            tracked.end(outcome.as_ref().ok().copied());
+        }
+        outcome
+    }
 }
 
 /// How long a commit that holds locks waits for one lock of a younger transaction.
@@ -95,7 +138,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
         true => Committer::spilled(mutations),
         false => Committer::new(mutations, one_pc, reads),
     };
-    let job = Arc::new(Job { keys: committer.mutations().to_vec(), job });
+    let job = Arc::new(Job { keys: committer.mutations().to_vec(), job, is_declined: false.into() });
     let client = job.job.client.clone();
     let latest = client.inner.clock.now() + COMMIT_MEMORY;
     let mut deadline = Deadline(client.deadline().0.min(latest));
@@ -110,14 +153,14 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
             && now > *met.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
     };
     loop {
-        while (doing.len() < MAX_PARALLEL || !committer.is_prewriting())
+        while (doing.len() < job.parallel() || !committer.is_prewriting())
             && let Some(effect) = waiting.pop_front()
         {
             match effect {
                 Effect::Finish(Ok(at)) if client.has(Planted::ValidateAfterDecision) => {
                     return job.validate(at, true, deadline).await.map(|()| at);
                 }
-                Effect::Finish(outcome) => return outcome,
+                Effect::Finish(outcome) => return job.job.reads.end(outcome),
                 Effect::CommitRest { runs, commit_ts } => job.commit_rest(runs, commit_ts),
                 Effect::Rollback { runs } => job.roll_back(runs),
                 Effect::AskPrimary { .. } if !asked => {
@@ -177,6 +220,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
+    /// A leader has declined the 1PC with the reads. It may have passed `Reads::fresh` by then.
+    is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
 
@@ -185,11 +230,16 @@ impl Job {
         &self.keys[0].key
     }
 
+    fn parallel(&self) -> usize {
+        if self.keys.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_FULL } else { MAX_PARALLEL }
+    }
+
     async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.pause(repeat).await;
-                self.prewrite(id, run, (protocol, validated), patience(repeat.count), deadline)
+                let patience = patience_for(run.len(), patience(repeat.count));
+                self.prewrite(id, run, (protocol, validated), patience, deadline)
                     .await
                     .unwrap_or_else(|e| Event::Refused(id, e))
             }
@@ -240,20 +290,25 @@ impl Job {
         try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
     }
 
-    /// Whether what was read is at `at` as it was. `holds_locks`: some of its own may stand.
+    /// Whether its reads allow a commit at `at`. `holds_locks`: some of its own may stand.
     async fn validate(&self, at: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
         let CommitJob { client, start_ts, reads, .. } = &self.job;
         if reads.spans.is_empty() {
             return Ok(());
         }
         let validation = Validation { start_ts: *start_ts, snapshot: reads.snapshot, at, holds_locks };
-        client.validate_reads(&reads.spans, validation, deadline).await
+        match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
+            Some(tracked) => {
+                Box::pin(client.validate_or_reorder((&reads.spans, tracked), &self.keys, validation, deadline)).await
+            }
+            None => client.validate_reads(&reads.spans, validation, deadline).await,
+        }
     }
 
     /// The same before anything is written, at a timestamp that is the transaction's alone.
     async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
-        let at = match self.job.reads.fresh {
+        let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
             Some(ts) => ts,
             None => client.timestamp().await?,
         };
@@ -298,6 +353,12 @@ impl Job {
         Ok(runs)
     }
 
+    /// What a prewrite has to stay below. With reads also the horizon, which gives them a position if the answer is lost.
+    fn bound(&self, has_reads: bool) -> Option<Timestamp> {
+        let horizon = has_reads.then(|| commit_horizon(self.job.floor));
+        self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
+    }
+
     async fn prewrite(
         &self,
         id: SendId,
@@ -327,7 +388,7 @@ impl Job {
             start_ts: self.job.start_ts.0,
             ttl_ms: self.job.ttl.as_millis() as u64,
             min_commit_ts: validated.map_or(self.job.floor, |_| self.job.reads.newest).0,
-            max_commit_ts: self.job.max_commit_ts.as_ref().map_or(0, |bound| bound.now().0),
+            max_commit_ts: self.bound(!reads.is_empty()).map_or(0, |bound| bound.0),
             try_one_pc: protocol == Protocol::OnePc,
             txn_size: self.keys.len() as u64,
             async_commit: asynchronous,
@@ -356,6 +417,10 @@ impl Job {
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
             Some(Refusal::Locked(lock)) => Ok(Event::Locked(id, lock)),
+            Some(Refusal::Error(Error::ReadConflict { .. } | Error::Fenced)) if !reads.is_empty() => {
+                self.is_declined.store(true, Ordering::Relaxed);
+                Ok(Event::ReadsElsewhere(id))
+            }
             // Its own row locks would have kept that one off: it has none there, or has lost them.
             Some(Refusal::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
             Some(refusal) => Err(unexpected(refusal)),
@@ -483,7 +548,7 @@ impl Job {
             parts.extend(self.cut(run, deadline).await?);
         }
         let commits = parts.into_iter().map(|part| self.commit_all(part, commit_ts, deadline));
-        let mut commits = stream::iter(commits).buffer_unordered(MAX_PARALLEL);
+        let mut commits = stream::iter(commits).buffer_unordered(self.parallel());
         while let Some(done) = next(&mut commits).await {
             done?;
         }
@@ -517,7 +582,7 @@ impl Job {
                 Body::HeartbeatTxn(HeartbeatTxnRequest {
                     primary: self.primary().clone(),
                     start_ts: self.job.start_ts.0,
-                    ttl_ms: age_ms + lock_ttl.as_millis() as u64,
+                    ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.keys.len()).as_millis() as u64,
                 })
             };
             if let Err(error) = client.call(self.primary(), deadline, request).await {

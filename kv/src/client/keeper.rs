@@ -57,12 +57,15 @@ impl Client {
 
     /// Tells all stores concerned. `false`: there is nobody to speak for.
     fn keep_all(&self) -> bool {
-        let mut stores: BTreeMap<StoreId, Vec<u64>> = BTreeMap::new();
+        let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {
             let mut owners = self.inner.keeper.owners.lock();
             owners.retain(|start_ts, txn| {
                 let Some(txn) = txn.upgrade() else { return false };
-                txn.lock_stores().into_iter().for_each(|store| stores.entry(store).or_default().push(start_ts.0));
+                let ttl_ms = txn.lock_ttl().as_millis() as u64;
+                txn.lock_stores()
+                    .into_iter()
+                    .for_each(|store| stores.entry((store, ttl_ms)).or_default().push(start_ts.0));
                 true
             });
             if owners.is_empty() {
@@ -70,11 +73,11 @@ impl Client {
                 return false;
             }
         }
-        for (store, owners) in stores {
+        for ((store, ttl_ms), owners) in stores {
             for owners in owners.chunks(MAX_OWNERS) {
                 let request = RowLocksRequest {
                     action: RowLocksAction::Keep as i32,
-                    ttl_ms: self.inner.config.lock_ttl.as_millis() as u64,
+                    ttl_ms,
                     transactions: owners.to_vec(),
                     ..RowLocksRequest::default()
                 };

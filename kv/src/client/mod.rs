@@ -15,6 +15,7 @@ mod backoff;
 mod buffer;
 mod commit;
 pub mod committer;
+pub(crate) mod conflicts;
 mod gateways;
 mod held;
 mod in_use;
@@ -22,10 +23,12 @@ mod keeper;
 mod load;
 mod marks;
 mod near;
+mod packs;
 mod read;
 mod reads;
 pub mod region_map;
 mod reinsert;
+mod reorder;
 mod resolver;
 mod retry;
 mod round_trips;
@@ -38,7 +41,9 @@ mod snapshot;
 mod spans;
 mod spill;
 mod statement;
+mod substitute;
 mod tickets;
+mod tracked_reads;
 mod txn;
 mod validate;
 
@@ -55,17 +60,20 @@ use crate::{
 };
 
 use backoff::Jitter;
+use conflicts::ConflictTracker;
 use in_use::InUse;
 use keeper::Keeper;
 use near::Source;
 use region_map::RegionMap;
 
 pub use region_map::Route;
+pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
 pub use row_locks::{LockRelease, LockedRow, OnLocked, RowFate, RowLock};
 pub use scan::{Page, Scan, ScanOptions};
 pub use spans::{SpanOptions, SpanPage};
 pub use statement::OwnChange;
+pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
 
@@ -89,17 +97,27 @@ pub struct ClientConfig {
     /// How long the outcome of a commit is asked for after its deadline, before it is reported as unknown.
     pub outcome_grace: Duration,
     /// How long locks of a transaction live without a heartbeat. With the election timeout it bounds how long a
-    /// dead coordinator blocks others.
+    /// dead coordinator blocks others. Those of a large transaction live up to five times as long.
     pub lock_ttl: Duration,
     /// Memory for the writes of one transaction, in bytes; what is more is left with the stores, as locks, when the transaction
     /// makes room.
     pub spill_bytes: usize,
+    /// From so many written keys on, a transaction that makes room spills them in the background and goes on.
+    pub flush_keys: usize,
     /// Rows that one transaction has locked in the leaders' memory; more are written as locks.
     pub spill_rows: usize,
     /// From so many bytes on the replicas ingest a load as a file. Smaller files would only make work for compactions.
     pub ingest_bytes: usize,
     /// A bug, for tests of the tests.
     pub plant: Plant,
+}
+
+impl ClientConfig {
+    /// The TTL for a transaction with so many keys. A large one delays its own heartbeats, and has more to lose.
+    fn lock_ttl_for(&self, keys: usize) -> Duration {
+        const KEYS_FOR_A_TTL: usize = 500;
+        self.lock_ttl * (keys / KEYS_FOR_A_TTL).clamp(1, 5) as u32
+    }
 }
 
 impl Default for ClientConfig {
@@ -110,6 +128,8 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
+            // The locks of two such parts stay below `spill_rows`.
+            flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
             plant: Plant::default(),
@@ -137,6 +157,7 @@ struct Inner {
     jitter: Jitter,
     keeper: Keeper,
     in_use: Arc<InUse>,
+    conflicts: Arc<ConflictTracker>,
     /// The newest timestamp, and when it was asked for.
     recent: Mutex<(Timestamp, Instant)>,
     /// What stores have told last.
@@ -173,10 +194,27 @@ impl Client {
     ) -> Self {
         let jitter = Jitter::new(config.seed);
         let (regions, keeper, in_use) = (RwLock::default(), Keeper::default(), Arc::default());
-        let (recent, newest_reads, stores) = Default::default();
-        let inner =
-            Inner { rpc, pd, clock, spawn, regions, jitter, keeper, in_use, recent, newest_reads, stores, config };
+        let (conflicts, recent, newest_reads, stores) = Default::default();
+        let inner = Inner {
+            rpc,
+            pd,
+            clock,
+            spawn,
+            regions,
+            jitter,
+            keeper,
+            in_use,
+            conflicts,
+            recent,
+            newest_reads,
+            stores,
+            config,
+        };
         Client { inner: Arc::new(inner), trips: None }
+    }
+
+    pub(crate) fn conflicts(&self) -> &Arc<ConflictTracker> {
+        &self.inner.conflicts
     }
 
     pub(crate) fn has(&self, bug: Planted) -> bool {
@@ -189,11 +227,17 @@ impl Client {
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// A transaction whose snapshot is now, and that commits only if what it has read is then still the same: all such
-    /// transactions are as if each had happened at once, between its beginning and its end. One without writes always commits.
+    /// A transaction whose snapshot is now. All such transactions that commit are as if each had happened at one instant between its
+    /// beginning and its end; otherwise a read or the commit fails with [`Error::ReadConflict`].
+    /// The client must be that of a store: see [`crate::Service::serve_client`].
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
-        let known = self.known_reads();
-        Ok(Txn::serializable(self.clone(), self.timestamp().await?, known))
+        loop {
+            let txn = self.begin().await?;
+            if let Some(reads) = tracked_reads::TrackedReads::open(self.clone(), txn.start_ts()) {
+                txn.inner.state.lock().reads = Some(reads);
+                return Ok(txn);
+            }
+        }
     }
 
     /// A transaction that begins now and has another transaction's snapshot. The caller must lock each row that it writes.
@@ -344,6 +388,9 @@ impl Client {
         let asked = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
         let mut recent = self.inner.recent.lock();
+        if recent.0 == Timestamp::ZERO {
+            self.inner.conflicts.note_first_timestamp(ts);
+        }
         if ts > recent.0 {
             *recent = (ts, asked);
         }

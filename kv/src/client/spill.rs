@@ -11,6 +11,9 @@
 //! The first key of the first part is the primary: its lock stands before any other is asked for, and is kept alive from then on. What
 //! is remembered of the rest is one range for each index that was written.
 //!
+//! A part of many keys leaves in the background while the buffer fills again, as in TiDB's pipelined DML. That task only sends.
+//! The part stays readable here, with its row locks, until the transaction itself takes the result: before the next part, or its end.
+//!
 //! A statement that writes while it still reads has a handle ([`Txn::as_statement`]) that sees the generations before it, here and in the stores.
 //!
 //! Who reads past such locks does not wait for them: the transaction is made to commit above the reader ([`super::resolver`]).
@@ -21,12 +24,17 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    channel::oneshot,
+    future::{BoxFuture, Either, select},
+    stream,
+};
 use parking_lot::Mutex;
 use proto::{
     KeyRange, Timestamp, keyspace,
@@ -40,20 +48,18 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 
 use super::{
     Client, CommitOptions,
-    backoff::Backoff,
+    backoff::{Backoff, patience_for},
     buffer::{self, Buffer, Own},
-    commit::{self, CommitJob, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
+    commit::{self, CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
     held::Proof,
     marks::Mark,
     near::Source,
     read::{unexpected, wrong_answer},
-    reads::ReadSpans,
+    reads::span_of,
     resolver::LockWait,
+    tracked_reads::TrackedReads,
     txn::{Inner, Txn},
 };
-
-/// Requests of one part under way at once.
-const MAX_PARALLEL: usize = 8;
 
 /// What the stores have of a transaction.
 pub(crate) struct Spilled {
@@ -64,9 +70,10 @@ pub(crate) struct Spilled {
     generation: u64,
     /// The newest version of rows whose locks were given up for written ones.
     newest: Timestamp,
-    writes: usize,
     /// The part that is on its way.
     leaving: Option<Arc<Part>>,
+    /// The result of the task that sends it. The task ends when this is dropped.
+    flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
 /// A part of the writes: sent again as it is until all of its locks stand.
@@ -74,6 +81,8 @@ struct Part {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
+    /// Its keys that are locked in memory.
+    locked: Vec<Bytes>,
     /// Rows whose locks in memory must have stood until those of the part do.
     guarded: Vec<Proof>,
     marks: Vec<u64>,
@@ -86,6 +95,9 @@ type Leaving = (Arc<Part>, Arc<Hold>);
 struct Hold {
     client: Client,
     start_ts: Timestamp,
+    begun: raftstore::Instant,
+    /// Keys of all parts.
+    writes: AtomicUsize,
     primary: Bytes,
     /// By index, the first and the last key that were written.
     extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
@@ -136,7 +148,7 @@ impl Spilled {
 
     /// How many keys were spilled; one may count several times.
     pub(crate) fn writes(&self) -> usize {
-        self.writes
+        self.hold.writes.load(Ordering::Relaxed)
     }
 }
 
@@ -158,6 +170,15 @@ impl Txn {
         self.inner.state.lock().spilled.as_ref().map_or(0, Spilled::parts_left)
     }
 
+    /// Whether a lock of it may be written on one of the sorted `keys`.
+    pub(super) fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
+        let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spilled, keys.first(), keys.last())
+        else {
+            return false;
+        };
+        spilled.hold.extents.lock().values().any(|(first, last)| last >= low && first <= high)
+    }
+
     pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
         self.inner.own_writes(self.generation())
     }
@@ -166,16 +187,24 @@ impl Txn {
     /// an error the transaction has ended.
     pub async fn make_room(&self) -> Result<(), Error> {
         let config = &self.inner.client.inner.config;
-        let (full, lost) = {
+        let (full, flushes, lost) = {
             let state = self.state()?;
             let lost = state.spilled.as_ref().is_some_and(|spilled| spilled.hold.lost.load(Ordering::SeqCst));
-            (state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows, lost)
+            (
+                state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows,
+                state.buffer.len() >= config.flush_keys,
+                lost,
+            )
         };
         if lost {
             self.rollback();
             return Err(Error::Aborted);
         }
-        if full { Box::pin(self.spill()).await } else { Ok(()) }
+        match (full, flushes) {
+            (true, _) => Box::pin(self.spill()).await,
+            (false, true) => Box::pin(self.flush()).await,
+            (false, false) => Ok(()),
+        }
     }
 
     /// Rows whose locks in memory were given up for written ones must have been locked without a gap until then; see
@@ -184,7 +213,8 @@ impl Txn {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// Writes row locks down when they are too many. A written lock is exclusive, so shared ones are strengthened first.
+    /// When row locks are too many, writes the exclusive ones down and packs the shared ones. A written lock is exclusive, so those that
+    /// cannot be packed are strengthened. So are those of a serializable transaction, which has to name the rows that it releases.
     /// [`Error::TooLarge`] when other transactions share too many of those rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
@@ -193,6 +223,9 @@ impl Txn {
             return Ok(());
         }
         Box::pin(self.spill()).await?;
+        if held()? > limit - limit / 8 && !self.is_serializable() {
+            Box::pin(self.pack_shared_locks()).await?;
+        }
         if held()? > limit - limit / 8 {
             Box::pin(self.escalate_shared_locks()).await?;
             Box::pin(self.spill()).await?;
@@ -206,29 +239,43 @@ impl Txn {
     /// Leaves all writes with the stores.
     pub(crate) async fn spill(&self) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
-        let has_covered = self.state()?.buffer.has_covered();
-        let now = match has_covered {
-            true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
-            false => self.inner.start_ts,
-        };
-        // One that was broken off is sent first, and again.
-        while let Some((part, hold)) = self.next_part(now)? {
-            if let Err(error) = hold.leave(self, &part).await {
-                self.rollback();
-                return Err(error);
-            }
-            self.has_left(&part).await?;
-        }
+        while self.advance_parts().await?.is_some() {}
         Ok(())
     }
 
-    /// The part that is on its way, or the next one; `None` when nothing is left. Covered writes pass versions up to `now`.
+    /// Begins to leave the writes so far with the stores.
+    async fn flush(&self) -> Result<(), Error> {
+        let _one = self.inner.spilling.lock().await;
+        let Some((part, hold)) = self.advance_parts().await? else { return Ok(()) };
+        let (mut sender, result) = oneshot::channel();
+        if let Some(spilled) = &mut self.state()?.spilled {
+            spilled.flush = Some(result);
+        }
+        let task = async move {
+            let result = match select(sender.cancellation(), hold.leave(&part).boxed()).await {
+                Either::Left(_) => return,
+                Either::Right((result, _)) => result,
+            };
+            let _ = sender.send(result);
+        };
+        self.inner.client.inner.spawn.spawn(task.boxed());
+        Ok(())
+    }
+
+    /// Finishes the part on its way, and makes the buffer the next one. After an error the transaction has ended.
+    async fn advance_parts(&self) -> Result<Option<Leaving>, Error> {
+        self.finish_part().await?;
+        let has_covered = self.state()?.buffer.has_covered();
+        self.next_part(match has_covered {
+            true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
+            false => self.inner.start_ts,
+        })
+    }
+
+    /// Makes a part of the buffer; `None` when nothing is left. Covered writes pass versions up to `now`.
     fn next_part(&self, now: Timestamp) -> Result<Option<Leaving>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
-        if let Some(Spilled { hold, leaving: Some(part), .. }) = &state.spilled {
-            return Ok(Some((part.clone(), hold.clone())));
-        }
         if state.locks.len() > self.inner.client.inner.config.spill_rows {
             let rows: Vec<Bytes> = state.locks.exclusive().cloned().collect();
             rows.into_iter().try_for_each(|key| state.buffer.lock(key))?;
@@ -239,46 +286,52 @@ impl Txn {
         let buffer = state.buffer.split();
         let mut mutations = buffer.spilled();
         buffer::cover_up_to(&mut mutations, now);
-        let trusting = self.inner.client.has(Planted::TrustRowLocks);
-        for mutation in &mut mutations {
-            if let Some(seen) = state.locks.version(&mutation.key) {
-                mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
-            }
-        }
         let spilled = match &mut state.spilled {
             Some(spilled) => spilled,
             none => none.insert(Spilled::begin(self, &mutations[0].key)),
         };
         spilled.hold.reach(&mutations);
+        let (trusting, mut locked, mut guarded) =
+            (self.inner.client.has(Planted::TrustRowLocks), Vec::new(), Vec::new());
+        for Mutation { key, seen_ts, .. } in &mut mutations {
+            let Some(seen) = state.locks.version(key) else { continue };
+            *seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
+            spilled.newest = spilled.newest.max(seen);
+            locked.push(key.clone());
+            if state.guarded.remove(key) || state.guard_spills {
+                guarded.push(state.locks.proof(key));
+            }
+        }
         if let Some(reads) = &mut state.reads {
             let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
             mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
         }
-        let locked = mutations.iter().filter_map(|mutation| Some((&mutation.key, state.locks.version(&mutation.key)?)));
-        let mut guarded = Vec::new();
-        for (key, version) in locked {
-            spilled.newest = spilled.newest.max(version);
-            if state.guard_spills || state.guarded.remove(key) {
-                guarded.push(state.locks.proof(key));
-            }
-        }
         spilled.parts += 1;
         spilled.generation = buffer.next_generation();
-        spilled.writes += mutations.len();
+        spilled.hold.writes.fetch_add(mutations.len(), Ordering::Relaxed);
         let marks = buffer.marks();
-        let part = Arc::new(Part { number: spilled.parts, buffer, mutations, guarded, marks });
+        let part = Arc::new(Part { number: spilled.parts, buffer, mutations, locked, guarded, marks });
         spilled.leaving = Some(part.clone());
         Ok(Some((part, spilled.hold.clone())))
     }
 
-    /// All locks of a part stand.
-    async fn has_left(&self, part: &Part) -> Result<(), Error> {
+    /// Returns when all locks of the part on its way stand; sends it, unless a task does. After an error the transaction has ended.
+    async fn finish_part(&self) -> Result<(), Error> {
+        let (part, hold, flush) = match &mut self.state()?.spilled {
+            Some(Spilled { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
+            _ => return Ok(()),
+        };
+        let result = match flush {
+            Some(flush) => flush.await.unwrap_or(Err(Error::Aborted)),
+            None => hold.leave(&part).await,
+        };
+        result.inspect_err(|_| self.rollback())?;
         let released = {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spilled {
                 spilled.leaving = None;
             }
-            state.locks.take_all(part.mutations.iter().map(|mutation| &mutation.key))
+            state.locks.take_all(&part.locked)
         };
         self.inner.client.rows_released(self.inner.start_ts, released).await;
         Ok(())
@@ -287,30 +340,10 @@ impl Txn {
     /// The locks become what they were at a generation.
     pub(crate) async fn drop_spilled(&self, keep: u64) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
-        let dropped = match self.last_part()? {
-            // Where it arrives is not known before it has.
-            Some((part, hold)) => match hold.leave(self, &part).await {
-                Ok(()) => self.has_left(&part).await.and_then(|()| self.drop_part(keep)),
-                Err(error) => Err(error),
-            },
-            None => self.drop_part(keep),
-        };
-        let done = match dropped {
-            Ok(Some((hold, spill))) => hold.drop_generations(keep, spill).await,
-            Ok(None) => Ok(()),
-            Err(error) => Err(error),
-        };
-        if done.is_err() {
-            self.rollback();
-        }
-        done
-    }
-
-    fn last_part(&self) -> Result<Option<Leaving>, Error> {
-        Ok(match &self.state()?.spilled {
-            Some(Spilled { hold, leaving: Some(part), .. }) => Some((part.clone(), hold.clone())),
-            _ => None,
-        })
+        // Where a part arrives is not known before it has.
+        self.finish_part().await?;
+        let Some((hold, spill)) = self.drop_part(keep)? else { return Ok(()) };
+        hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
     /// The number under which generations are dropped, if any were spilled.
@@ -329,33 +362,20 @@ impl Txn {
         &self,
         spilled: &Spilled,
         proven: Vec<Proof>,
-        mut spans: ReadSpans,
+        mut tracked: Option<Box<TrackedReads>>,
         options: CommitOptions,
     ) -> Result<Timestamp, Error> {
-        let (client, start_ts, hold) = (self.inner.client.clone(), self.inner.start_ts, &spilled.hold);
-        let floor = client.timestamp().await?;
+        let (hold, floor) = (&spilled.hold, self.inner.client.timestamp().await?);
         let newest = spilled.newest;
-        let reads = Reads { spans: spans.take(), snapshot: self.first_snapshot(), fresh: None, newest };
-        let floor = floor.max(newest);
-        let max_commit_ts = options.max_commit_ts;
-        let ttl = self.ttl();
-        let mutations = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
-        // All is locked: what is left goes by a timestamp that is taken now.
-        let (known, spilled) = (Default::default(), true);
-        let job = CommitJob {
-            client,
-            start_ts,
-            floor,
-            max_commit_ts,
-            ttl,
-            mutations,
-            proven,
-            only_above_floor: false,
-            reads,
-            known,
-            spilled,
-        };
-        let committed = commit::run(job).await?;
+        if let Some(tracked) = &mut tracked {
+            for (first, last) in hold.extents.lock().values() {
+                tracked.spilled.add(&KeyRange::new(first.clone(), span_of(last).end));
+            }
+        }
+        let reads = Reads { newest, ..Reads::new(self, tracked, &[], &proven) };
+        let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
+        let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
+        let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
         hold.settled.store(true, Ordering::SeqCst);
         hold.clone().resolve_later(committed);
         Ok(committed)
@@ -368,6 +388,8 @@ impl Spilled {
         let hold = Arc::new(Hold {
             client: client.clone(),
             start_ts,
+            begun: txn.inner.begun,
+            writes: AtomicUsize::new(0),
             primary: primary.clone(),
             extents: Mutex::default(),
             stands: AtomicBool::new(false),
@@ -384,26 +406,28 @@ impl Spilled {
             }
         };
         client.inner.spawn.spawn(keep.boxed());
-        Spilled { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, writes: 0, leaving: None }
+        Spilled { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, leaving: None, flush: None }
     }
 }
 
 impl Hold {
-    /// Remembers where locks will stand.
+    /// Remembers where the locks of sorted mutations will stand.
     fn reach(&self, mutations: &[Mutation]) {
-        let mut extents = self.extents.lock();
-        for Mutation { key, .. } in mutations {
-            let prefix = match keyspace::split_prefix(key) {
-                Some((_, _, _, rest)) => key.slice(..key.len() - rest.len()),
-                None => Bytes::new(),
-            };
-            let (first, last) = extents.entry(prefix).or_insert_with(|| (key.clone(), key.clone()));
-            if key < first {
-                *first = key.clone();
-            } else if key > last {
-                *last = key.clone();
-            }
+        fn index_of(key: &[u8]) -> &[u8] {
+            &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
         }
+        let mut extents = self.extents.lock();
+        for run in mutations.chunk_by(|a, b| index_of(&a.key) == index_of(&b.key)) {
+            let (low, high) = (&run[0].key, &run[run.len() - 1].key);
+            let (first, last) =
+                extents.entry(low.slice_ref(index_of(low))).or_insert_with(|| (low.clone(), high.clone()));
+            (*first, *last) = (low.min(first).clone(), high.max(last).clone());
+        }
+    }
+
+    /// How long the locks live without a heartbeat, in milliseconds.
+    fn ttl_ms(&self) -> u64 {
+        self.client.inner.config.lock_ttl_for(self.writes.load(Ordering::Relaxed)).as_millis() as u64
     }
 
     fn ranges(&self) -> Vec<KeyRange> {
@@ -412,15 +436,15 @@ impl Hold {
     }
 
     /// Brings a part to the stores: when it returns, all of its locks stand.
-    async fn leave(&self, txn: &Txn, part: &Part) -> Result<(), Error> {
+    async fn leave(&self, part: &Part) -> Result<(), Error> {
         if part.number == 1 {
             // The primary's lock before any other: who meets one asks there.
             let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
-            self.prewrite(txn, part, &part.mutations[at..=at]).await?;
+            self.prewrite(part, &part.mutations[at..=at]).await?;
         }
         let all: Vec<BoxFuture<'_, Result<(), Error>>> =
-            cut(&part.mutations).into_iter().map(|group| self.prewrite(txn, part, group).boxed()).collect();
-        stream::iter(all).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await?;
+            cut(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
+        stream::iter(all).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
         self.stands.store(true, Ordering::SeqCst);
         if part.guarded.is_empty() {
             return Ok(());
@@ -429,7 +453,7 @@ impl Hold {
     }
 
     /// Mutations in a row, in a request to each region that they lie in.
-    async fn prewrite(&self, txn: &Txn, part: &Part, mut mutations: &[Mutation]) -> Result<(), Error> {
+    async fn prewrite(&self, part: &Part, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
         let mut deadline = client.deadline();
@@ -440,12 +464,14 @@ impl Hold {
                 mutations: mutations[..inside].to_vec(),
                 primary: self.primary.clone(),
                 start_ts: self.start_ts.0,
-                ttl_ms: txn.ttl().as_millis() as u64,
+                ttl_ms: client.inner.clock.now().since(self.begun).as_millis() as u64 + self.ttl_ms(),
                 spill: part.number,
                 marks: part.marks.clone(),
                 ..PrewriteRequest::default()
             };
-            let attempt = client.attempt(&route, Body::Prewrite(request), backoff.patience(), deadline).await;
+            let attempt = client
+                .attempt(&route, Body::Prewrite(request), patience_for(inside, backoff.patience()), deadline)
+                .await;
             let Some(reply) = client.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
                 return Err(wrong_answer("prewrite"));
@@ -534,7 +560,7 @@ impl Hold {
             Body::HeartbeatTxn(HeartbeatTxnRequest {
                 primary: self.primary.clone(),
                 start_ts: self.start_ts.0,
-                ttl_ms: age_ms + client.inner.config.lock_ttl.as_millis() as u64,
+                ttl_ms: age_ms + self.ttl_ms(),
             })
         };
         match client.call(&self.primary, client.deadline(), request).await {
@@ -574,6 +600,8 @@ impl Drop for Hold {
         let rest = Hold {
             client: self.client.clone(),
             start_ts: self.start_ts,
+            begun: self.begun,
+            writes: AtomicUsize::new(0),
             primary: self.primary.clone(),
             extents: Mutex::new(std::mem::take(&mut self.extents.lock())),
             stands: AtomicBool::new(false),

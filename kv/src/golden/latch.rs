@@ -5,15 +5,9 @@ use goldenscript::ArgumentConsumer;
 use super::{Outcome, next, rest};
 use crate::latch::Latches;
 
-/// Few slots, so that keys share them.
+#[derive(Default)]
 pub(super) struct Script {
     latches: Latches,
-}
-
-impl Default for Script {
-    fn default() -> Self {
-        Script { latches: Latches::new(1 << 16) }
-    }
 }
 
 impl super::Script for Script {

@@ -112,6 +112,30 @@ async fn what_is_spilled_is_as_if_it_were_in_memory() {
     }
 }
 
+/// Every second write begins a part in the background.
+fn flushing() -> Local {
+    Local::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
+}
+
+#[tokio::test]
+async fn a_part_in_the_background_is_as_if_it_were_in_memory() {
+    for seed in 0..150 {
+        run(&flushing(), seed).await;
+    }
+}
+
+#[tokio::test]
+async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
+    let local = flushing();
+    for outcome in [Ok(()), Err(Error::AlreadyExists { key: key(0) })] {
+        let txn = local.client.begin().await.unwrap();
+        (0..2).for_each(|n| txn.insert(key(n), value(n)).unwrap());
+        txn.make_room().await.unwrap();
+        assert_eq!(txn.insert(key(1), value(1)), Err(Error::AlreadyExists { key: key(1) }));
+        assert_eq!(txn.commit(CommitOptions::default()).await.map(drop), outcome);
+    }
+}
+
 #[tokio::test]
 async fn a_statement_does_not_see_what_it_writes() {
     let local = local();
@@ -250,6 +274,56 @@ async fn many_row_locks_are_written_down() {
     assert_eq!(writer.lock_rows(&rows, &lock(RowLockMode::Update, briefly)).await, Err(Error::LockTimeout));
     writer.rollback();
     shared.commit(CommitOptions::default()).await.unwrap();
+}
+
+/// A transaction that has locked `keys`, or the error of NOWAIT.
+async fn locker(local: &Local, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
+    let txn = local.client.begin().await.unwrap();
+    let lock = RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
+    txn.lock_rows(keys, &lock).await.map(|_| txn)
+}
+
+/// The rows 0 to 9, under locks that do not run out.
+async fn ten_rows() -> Local {
+    let config = ClientConfig { spill_rows: 4, lock_ttl: Duration::from_secs(60), ..ClientConfig::default() };
+    let local = Local::start_with(&[], None, config);
+    let filling = local.client.begin().await.unwrap();
+    (0..10).for_each(|n| filling.put(key(n), value(n)).unwrap());
+    filling.commit(CommitOptions::default()).await.unwrap();
+    local
+}
+
+#[tokio::test]
+async fn many_shared_locks_keep_their_mode_and_their_rows() {
+    let local = ten_rows().await;
+    let large = locker(&local, &[0, 1, 2, 3, 5, 6].map(key), RowLockMode::KeyShare).await.unwrap();
+    assert_eq!(local.client.row_locks().await.unwrap().len(), 1);
+    assert_eq!(locker(&local, &[key(1)], RowLockMode::Update).await.err(), Some(Error::RowLocked { key: key(1) }));
+    let updater = locker(&local, &[key(2)], RowLockMode::NoKeyWrite).await.unwrap();
+    updater.put(key(2), value(20)).unwrap();
+    updater.commit(CommitOptions::default()).await.unwrap();
+    let other = locker(&local, &[key(4)], RowLockMode::Update).await.unwrap();
+    let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
+    let younger = async {
+        assert!(matches!(other.lock_rows(&[key(5)], &lock).await, Err(Error::Deadlock(_))));
+        other.rollback();
+    };
+    futures::future::join(large.lock_rows(&[key(4), key(5)], &lock), younger).await.0.unwrap();
+    large.commit(CommitOptions::default()).await.unwrap();
+    locker(&local, &[key(1)], RowLockMode::Update).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
+    let local = ten_rows().await;
+    let sharer = locker(&local, &[key(1)], RowLockMode::KeyShare).await.unwrap();
+    let large = locker(&local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
+    large.put(key(1), value(10)).unwrap();
+    large.spill().await.unwrap();
+    let lock = RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
+    assert_eq!(large.lock_rows(&[key(1)], &lock).await, Err(Error::RowLocked { key: key(1) }));
+    sharer.commit(CommitOptions::default()).await.unwrap();
+    large.lock_rows(&[key(1)], &lock).await.unwrap();
 }
 
 /// Holds every commit back until it is opened.

@@ -8,6 +8,11 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
+/// Where keys lie far apart, steps are wasted: then a cursor tries only so many,
+const SPARSE_STEPS: usize = 1;
+/// but for the first three of so many seeks.
+const SEEKS_FOR_A_TRIAL: usize = 16;
+
 /// An engine key and its value.
 type Record<'a> = (&'a [u8], &'a [u8]);
 
@@ -18,13 +23,21 @@ pub(super) struct Along<'a> {
     stands: bool,
     /// No record lies from this engine key up to the cursor's place. `None` when no such key is known.
     floor: Option<Vec<u8>>,
+    /// Seeks since several steps last reached a key.
+    seeks: usize,
 }
 
 impl<'a> Along<'a> {
     /// For the user keys from `first` to `last`.
     pub(super) fn new(snapshot: &'a dyn Snapshot, first: &[u8], last: &[u8]) -> Self {
         let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
-        Along { cursor: snapshot.cursor(Cf::Data, &range.start, &range.end), range, stands: false, floor: None }
+        Along {
+            cursor: snapshot.cursor(Cf::Data, &range.start, &range.end),
+            range,
+            stands: false,
+            floor: None,
+            seeks: 0,
+        }
     }
 
     pub(super) fn covers(&self, key: &[u8]) -> bool {
@@ -34,11 +47,14 @@ impl<'a> Along<'a> {
     /// Goes to the first record at or behind `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
         let (is_ahead, mut steps) = (self.floor.as_deref().is_some_and(|floor| floor <= target), 0);
-        while is_ahead && self.stands && self.cursor.key() < target && steps < STEPS_BEFORE_SEEK {
+        let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
+        while is_ahead && self.stands && self.cursor.key() < target && steps < limit {
             (self.stands, steps) = (self.cursor.next()?, steps + 1);
         }
         if !is_ahead || (self.stands && self.cursor.key() < target) {
-            self.stands = self.cursor.seek(target)?;
+            (self.stands, self.seeks) = (self.cursor.seek(target)?, self.seeks + 1);
+        } else if steps > SPARSE_STEPS {
+            self.seeks = 0;
         }
         target.clone_into(self.floor.get_or_insert_default());
         Ok(self.stands.then(|| (self.cursor.key(), self.cursor.value())))

@@ -66,10 +66,11 @@ use raftstore::{Instant, RegionSnapshot, Target};
 use crate::{
     Clock, GatewayDoor, Pd, RegionStore, Reply, Spawn, StoreScan,
     blocks::{BlockCache, BlockLimits},
+    client::{Client, conflicts::ConflictTracker},
     concurrency::Concurrency,
     planted::Plant,
     row_cache::{RowCache, RowCacheLimits},
-    row_locks::Wait,
+    row_locks::{Place, Wait},
 };
 
 use caches::Caches;
@@ -114,7 +115,7 @@ struct Inner {
     spawn: Arc<dyn Spawn>,
     scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
-    gateway: OnceLock<Arc<dyn GatewayDoor>>,
+    node: NodeServices,
     pd_time: PdTime,
     safe_point: SafePoint,
     turns: Arc<Turns>,
@@ -124,6 +125,13 @@ struct Inner {
     in_flight: AtomicUsize,
     past: PastReads,
     plant: Plant,
+}
+
+/// What answers the requests that are for the store's node, and for no region.
+#[derive(Default)]
+struct NodeServices {
+    gateway: OnceLock<Arc<dyn GatewayDoor>>,
+    conflicts: OnceLock<Arc<ConflictTracker>>,
 }
 
 /// One request's standing.
@@ -154,7 +162,7 @@ impl Service {
             spawn,
             scan,
             caches,
-            gateway: OnceLock::new(),
+            node: NodeServices::default(),
             pd_time: PdTime::new(pd.clone(), clock.clone()),
             safe_point: SafePoint::new(pd, clock),
             turns: Turns::new(),
@@ -220,7 +228,22 @@ impl Service {
 
     /// From now on the node serves SQL, too. The first one stays.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayDoor>) {
-        let _ = self.inner.gateway.set(gateway);
+        let _ = self.inner.node.gateway.set(gateway);
+    }
+
+    /// This store has split `child` off a region, which it led in one term throughout. The row locks there stay provable.
+    pub fn region_split(&self, parent: Place, child: RegionId) {
+        let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
+        self.inner.rows.split(parent, Place { region: child, term: first_term });
+    }
+
+    /// Lets other nodes ask what the serializable transactions of this node's one client have read. To be called before the client is
+    /// used. `is_restart`: an earlier process of the node may have run such transactions.
+    pub fn serve_client(&self, client: &Client, is_restart: bool) {
+        if is_restart {
+            client.conflicts().note_restart();
+        }
+        let _ = self.inner.node.conflicts.set(Arc::clone(client.conflicts()));
     }
 
     /// Who waits for row locks here, and for whom.
@@ -298,6 +321,7 @@ impl Inner {
             Body::Outlive(_) => Box::pin(call.outlive()).await,
             Body::Load(request) => Box::pin(call.load(request)).await,
             Body::Tickets(request) => Box::pin(call.tickets(request)).await,
+            Body::Reorder(request) => Ok(call.reorder(request)),
             Body::Size(request) => Box::pin(call.size(request)).await,
             Body::Gateway(request) => Box::pin(call.gateway(request)).await,
         }?;
@@ -326,7 +350,7 @@ impl Call<'_> {
 
     /// Asks the SQL side of this node.
     async fn gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
-        let answer = match self.inner.gateway.get() {
+        let answer = match self.inner.node.gateway.get() {
             Some(gateway) => self.within("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
         };

@@ -63,6 +63,8 @@ pub(super) enum Taken {
     Full,
     /// The region's leadership is about to move.
     Gated,
+    /// The pack with this anchor is in the way.
+    Packed(Bytes),
 }
 
 /// A place in a row's queue. Dropping it keeps the place: whoever asks again before it runs out stands where it stood.
@@ -108,6 +110,9 @@ impl Rows {
         let taken = self.change(|state, grants| {
             if state.gates.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
                 return Taken::Gated;
+            }
+            if let Some((_, anchor)) = state.locks.blocking_pack(key, claim.owner, claim.mode, place, now) {
+                return Taken::Packed(anchor.clone());
             }
             match state.locks.claim(key, place, claim, now, grants) {
                 Claimed::Held => Taken::Held,
@@ -195,6 +200,16 @@ impl Rows {
         self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
+    /// See [`RowLocks::pack`]. The first key is the anchor.
+    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: Place) -> bool {
+        let now = self.clock.now();
+        keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
+    }
+
+    pub(super) fn has_packs(&self, owner: Timestamp) -> bool {
+        self.state.lock().locks.pack_owners(&KeyRange::default()).any(|packer| packer == owner)
+    }
+
     /// These rows of a transaction.
     pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<Freed> {
         let any = self.count.load(Ordering::SeqCst) > 0;
@@ -222,10 +237,15 @@ impl Rows {
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
-    /// These locks have stood since they were granted, in this very term.
-    pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, place: Place) -> bool {
+    /// These locks have stood from the place where they were granted until the present one.
+    pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: Place, present: Place) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
-        keys.iter().all(|key| state.locks.holds(key, owner, place, now))
+        state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
+    }
+
+    /// See [`RowLocks::split`].
+    pub(super) fn split(&self, parent: Place, child: Place) {
+        self.state.lock().locks.split(parent, child);
     }
 
     pub(super) fn list(&self, limit: usize) -> Vec<wire::RowLockStatus> {

@@ -8,9 +8,6 @@ use parking_lot::Mutex;
 
 use crate::latch::{CommandId, Latches};
 
-/// Queues of latches: many more than writes under way, so that keys seldom share one by chance.
-const SLOTS: usize = 1 << 14;
-
 /// The latches of a store, and who waits for them.
 pub(super) struct Turns {
     state: Mutex<State>,
@@ -30,7 +27,7 @@ pub(super) struct Turn {
 
 impl Turns {
     pub(super) fn new() -> Arc<Self> {
-        let state = State { latches: Latches::new(SLOTS), waiting: BTreeMap::new(), next: 1 };
+        let state = State { latches: Latches::default(), waiting: BTreeMap::new(), next: 1 };
         Arc::new(Turns { state: Mutex::new(state) })
     }
 

@@ -121,10 +121,8 @@ impl Call<'_> {
         place: crate::row_locks::Place,
     ) -> Option<Timestamp> {
         let rows = &self.inner.rows;
-        let is_lost = write.guard.is_some_and(|guard| {
-            (guard.region_id, guard.term) != (place.region.0, place.term.0)
-                || !rows.holds(std::slice::from_ref(&write.key), owner, place)
-        });
+        let is_lost =
+            write.guard.is_some_and(|guard| !rows.holds(std::slice::from_ref(&write.key), owner, guard.into(), place));
         if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
     }
 

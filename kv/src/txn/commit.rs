@@ -30,7 +30,7 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
             let (key, min_commit_ts) = (key.clone(), lock.min_commit_ts.0);
             return refuse(Kind::CommitTsTooLow(CommitTsTooLow { key, min_commit_ts }));
         }
-        commit_lock(&mut batch, key, &lock, commit_ts);
+        commit_lock(&mut batch, key, &lock, commit_ts, request.keys.len());
     }
     Ok((batch, CommitResponse { error: None, commit_ts: committed_at.0 }))
 }

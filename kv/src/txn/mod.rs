@@ -58,18 +58,20 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// Turns a lock into a version.
-fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp) {
+/// Keys of a batch from which the look-ups of its moves hold up the store's loop.
+const LARGE_BATCH_KEYS: usize = 64;
+/// A large batch carries values of up to so many bytes again. That costs each replica less than to look them up.
+const SHORT_VALUE_BYTES: usize = 512;
+
+/// Turns a lock into a version, in a batch for so many `keys`.
+fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
     let version_key = codec::versioned(key, commit_ts);
-    let prefix = record_with_end(lock.kind, lock.start_ts, lock.row_end.as_deref(), &[]);
-    match lock.kind {
-        WriteKind::Put => {
-            batch.move_value((Cf::Lock, key.clone()), lock.value_offset(), (Cf::Data, version_key), prefix);
-        }
-        WriteKind::Delete | WriteKind::Lock => {
-            batch.put(Cf::Data, version_key, prefix);
-            batch.delete(Cf::Lock, key.clone());
-        }
+    let record = |value: &[u8]| record_with_end(lock.kind, lock.start_ts, lock.row_end.as_deref(), value);
+    if lock.kind == WriteKind::Put && (keys < LARGE_BATCH_KEYS || lock.value.len() > SHORT_VALUE_BYTES) {
+        batch.move_value((Cf::Lock, key.clone()), lock.value_offset(), (Cf::Data, version_key), record(&[]));
+    } else {
+        batch.put(Cf::Data, version_key, record(&lock.value));
+        batch.delete(Cf::Lock, key.clone());
     }
 }
 

@@ -60,7 +60,7 @@ pub fn prewrite(
     let start_ts = Timestamp(request.start_ts);
     let mut own_locks = vec![None; request.mutations.len()];
     for (mutation, own_lock) in request.mutations.iter().zip(&mut own_locks) {
-        match obstacle(reader, request, mutation, row_blocker)? {
+        match obstacle(reader, request, mutation, reader.lock(&mutation.key)?, row_blocker)? {
             None => {}
             Some(Obstacle::OwnLock(lock)) => *own_lock = Some(lock),
             Some(Obstacle::Error(kind)) => {
@@ -126,15 +126,16 @@ pub fn prewrite_failed(error: KeyError) -> PrewriteResponse {
     PrewriteResponse { errors: vec![error], ..Default::default() }
 }
 
-/// What is in the way of a mutation, if anything is.
+/// What is in the way of a mutation, if anything is. `lock` is the one on its key.
 pub(super) fn obstacle(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
     mutation: &Mutation,
+    lock: Option<Lock>,
     row_blocker: RowBlocker<'_>,
 ) -> Result<Option<Obstacle>, Fault> {
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
-    if let Some(lock) = reader.lock(key)? {
+    if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
             // Only one that must commit at a given timestamp falls back to the other kind.
             true if lock.secondaries.is_some() != request.async_commit

@@ -18,7 +18,7 @@ pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, 
         if commit_ts == Timestamp::ZERO {
             roll_back_lock(&mut batch, key, &lock);
         } else {
-            commit_lock(&mut batch, key, &lock, commit_ts);
+            commit_lock(&mut batch, key, &lock, commit_ts, request.keys.len());
         }
     }
     Ok((batch, ResolveResponse::default()))

@@ -9,6 +9,8 @@
 //!
 //! What decides is the primary's commit, as in two phases: from there on these are locks like others.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use proto::{
     Batch, Cf, Timestamp,
@@ -40,13 +42,13 @@ pub fn spill(
     let mut batch = Batch::default();
     for mutation in &request.mutations {
         let key = &mutation.key;
-        let lock = match reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) {
-            Some(own) => match over(reader, own, request, mutation)? {
+        let mut lock = match reader.lock(key)? {
+            Some(own) if own.start_ts == start_ts => match over(reader, own, request, mutation)? {
                 Over::Stands => continue,
                 Over::Replaced(lock) => lock,
                 Over::Refused(kind) => return refuse(kind),
             },
-            None => match obstacle(reader, request, &oldest(mutation), row_blocker)? {
+            other => match obstacle(reader, request, &oldest(mutation), other, row_blocker)? {
                 None => first(request, mutation),
                 // Whoever resolves it has ended it: it was given up before this came.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
@@ -56,7 +58,6 @@ pub fn spill(
                 Some(Obstacle::OwnLock(_)) => return Err(Fault::corrupt(key, "a lock that was not there is there")),
             },
         };
-        let mut lock = lock;
         if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
@@ -132,9 +133,14 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
 }
 
 /// What the transaction did to the key first: what was there before matters to that alone.
-fn oldest(mutation: &Mutation) -> Mutation {
-    let kind = mutation.earlier.first().map_or(mutation.kind, |earlier| earlier.kind);
-    Mutation { kind, key: mutation.key.clone(), seen_ts: mutation.seen_ts, ..Mutation::default() }
+fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
+    let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
+    Cow::Owned(Mutation {
+        kind: first.kind,
+        key: mutation.key.clone(),
+        seen_ts: mutation.seen_ts,
+        ..Mutation::default()
+    })
 }
 
 fn write_of(mutation: &Mutation) -> (WriteKind, Bytes) {

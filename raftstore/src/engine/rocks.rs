@@ -236,14 +236,15 @@ impl Engine for RocksEngine {
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         let mut writes = rocksdb::WriteBatch::default();
+        let families = [self.family(Cf::Data)?, self.family(Cf::Lock)?, self.family(Cf::Meta)?];
         for op in &batch.ops {
             match op {
-                WriteOp::Put(cf, key, value) => writes.put_cf(self.family(*cf)?, key, value),
-                WriteOp::Delete(cf, key) => writes.delete_cf(self.family(*cf)?, key),
+                WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
+                WriteOp::Delete(cf, key) => writes.delete_cf(families[*cf as usize], key),
                 WriteOp::DeleteRange(cf, start, end) => {
                     let end = end_key(end);
                     if start.as_ref() < end {
-                        writes.delete_range_cf(self.family(*cf)?, start.as_ref(), end);
+                        writes.delete_range_cf(families[*cf as usize], start.as_ref(), end);
                     }
                 }
             }
