@@ -4,7 +4,7 @@ use std::{
     io,
     panic::AssertUnwindSafe,
     sync::{
-        Arc, OnceLock,
+        Arc, LazyLock, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -16,7 +16,11 @@ use platform::{
     clock::{Tasks, panic_message},
     tls::{self, Tls},
 };
-use session::{Gateway, SqlError, SqlState, login::throttle::Throttle, thread::SessionThread};
+use session::{
+    Gateway, SqlError, SqlState,
+    login::throttle::Throttle,
+    thread::{Admission, SessionThread},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -153,10 +157,13 @@ impl SqlDoor {
     }
 
     fn admit(self: &Arc<Self>, stream: TcpStream, guest: Guest) {
+        /// All nodes of a process share its cores.
+        static ADMISSION: LazyLock<Admission> =
+            LazyLock::new(|| Admission::new(Arc::new(platform::clock::SystemClock)));
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         let door = self.clone();
         self.tasks.run("sql connection", async move {
-            let mut thread = SessionThread::new(raftstore::driver::become_worker);
+            let mut thread = SessionThread::new(raftstore::driver::become_worker, &ADMISSION);
             if let Err(error) = thread.run(async move { door.talk(stream, guest).await }).await {
                 tracing::debug!(%error, "connection ended");
             }

@@ -24,6 +24,10 @@ use super::{
 /// Calls under way on one connection: a node's sessions share one. Past it callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;
 
+/// A connection is closed when so many of its calls are cancelled before they are accepted. With h2's default of 20, the timeouts
+/// of a busy node's sessions would fail all its other calls.
+const CANCELLED_STREAMS: usize = 1_000;
+
 /// Founding and admin messages are small: a few addresses and region pages.
 const SMALL_MESSAGE_BYTES: usize = 4 << 20;
 
@@ -66,6 +70,7 @@ pub async fn serve(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS))
         .add_service(InterceptedService::new(kv, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(raft, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(pd, Demand(CertificateRole::Node)))

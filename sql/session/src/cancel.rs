@@ -86,8 +86,8 @@ impl Guard {
         if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
             return Err(timed_out());
         }
-        if thread::is_slice_over(&*self.clock) && thread::is_dedicated() {
-            self.block_on(thread::next_slice(&*self.clock))?;
+        if thread::is_slice_over() {
+            self.block_on(thread::next_slice())?;
         }
         self.cancel.memory().check_thread(more)
     }

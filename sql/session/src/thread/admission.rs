@@ -1,60 +1,154 @@
-//! Bounds the sessions' threads that compute at the same time.
+//! Admission control: bounds the sessions' threads that compute at the same time. The driver of `run_queue.rs`.
 //!
 //! The kernel shares the cores evenly among threads. Hundreds of busy sessions would leave too little to the threads of Raft and of
-//! the catalog lease. So a thread that has not waited for some milliseconds needs a slot, which it gives up when it waits again.
-//! Short statements never ask for one. In the simulator no time passes while a thread runs.
+//! the catalog lease. So a thread needs a slot to start, to begin a statement, and to pass a check for interrupts. It gives the slot
+//! up whenever it waits. The code of `kv` has no such check, so no request, latch or commit waits for a slot.
 
-use std::{cell::RefCell, sync::LazyLock, time::Duration};
+use std::{cell::RefCell, sync::Arc, time::Duration};
 
+use futures::channel::oneshot;
 use kv::{Clock, Instant};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use parking_lot::Mutex;
 
-/// Some holders wait for the disk or for a mutex, so the slots are more than the cores.
-const SLOTS_PER_CORE: usize = 2;
-/// How long a thread runs without a slot.
-const GRACE: Duration = Duration::from_millis(3);
-/// How long a thread keeps its slot while others wait.
-const SLICE: Duration = Duration::from_millis(20);
-/// After so long in the queue a thread gets another [`GRACE`]. So holders that cannot be interrupted stop nobody.
-const MAX_WAIT: Duration = Duration::from_secs(1);
-/// A holder of a slot reads the clock at one of so many checks.
-const CHECKS_PER_READING: u32 = 16;
+use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE};
 
-static SLOTS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(SLOTS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from)));
+/// How often a waiter looks for slots that are held too long. Any other use of the queue finds them too.
+const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
+/// A thread reads the clock at one of so many checks.
+const CHECKS_PER_READING: u32 = 8;
 
-/// A thread's right to run.
-struct TimeSlice {
-    end: Instant,
-    slot: Option<SemaphorePermit<'static>>,
+/// The slots of a process.
+pub struct Admission {
+    clock: Arc<dyn Clock>,
+    queue: Mutex<RunQueue<oneshot::Sender<Slot>>>,
+}
+
+/// The right to compute, until it is dropped.
+pub(super) struct Slot {
+    admission: &'static Admission,
+    number: u64,
+}
+
+impl Admission {
+    /// For all cores that the process may use.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Admission { clock, queue: Mutex::new(RunQueue::new(cores)) }
+    }
+
+    /// Waits for a slot.
+    pub(super) async fn acquire(&'static self, priority: Priority) -> Slot {
+        let mut granted = {
+            let (now, mut queue) = (self.clock.now(), self.queue.lock());
+            if let Some(number) = queue.try_acquire(priority, now) {
+                return Slot { admission: self, number };
+            }
+            let (sender, granted) = oneshot::channel();
+            queue.push(priority, sender, now);
+            granted
+        };
+        loop {
+            self.dispatch(None);
+            tokio::select! {
+                biased;
+                slot = &mut granted => return slot.expect("the queue keeps a waiter until its turn"),
+                () = self.clock.sleep(STALL_CHECK) => {}
+            }
+        }
+    }
+
+    /// Frees a slot, and hands all free ones to waiters.
+    fn dispatch(&'static self, mut freed: Option<u64>) {
+        loop {
+            let (now, mut queue) = (self.clock.now(), self.queue.lock());
+            freed.take().into_iter().for_each(|number| queue.release(number));
+            let Some((waiter, number)) = queue.pop(now) else { return };
+            drop(queue);
+            match waiter.is_canceled() {
+                true => freed = Some(number),
+                false => drop(waiter.send(Slot { admission: self, number })),
+            }
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.admission.dispatch(Some(self.number));
+    }
+}
+
+/// What the running statement of a thread has used.
+struct Usage {
+    admission: &'static Admission,
+    /// With the time from which it counts.
+    slot: Option<(Slot, Instant)>,
+    /// Of the current slice, under earlier slots.
+    time: Duration,
+    /// Slices that are used up.
+    slices: u8,
     checks: u32,
 }
 
 thread_local! {
-    /// `None` from a wait until the next check.
-    static CURRENT: RefCell<Option<TimeSlice>> = const { RefCell::new(None) };
+    /// `None` on a thread without admission control, as in the simulator.
+    static USAGE: RefCell<Option<Usage>> = const { RefCell::new(None) };
+}
+
+fn with_usage<T>(change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
+    USAGE.with_borrow_mut(|usage| usage.as_mut().map(change))
+}
+
+/// Gives a slot to the calling thread, which is under admission control from then on.
+pub(super) fn occupy(slot: Slot) {
+    let admission = slot.admission;
+    USAGE.with_borrow_mut(|usage| {
+        let usage = usage.get_or_insert(Usage { admission, slot: None, time: Duration::ZERO, slices: 0, checks: 0 });
+        usage.slot = Some((slot, admission.clock.now()));
+    });
 }
 
 /// Whether the thread has to wait for [`next_slice`] before it computes on.
-pub(crate) fn is_slice_over(clock: &dyn Clock) -> bool {
-    CURRENT.with_borrow_mut(|current| {
-        let slice = current.get_or_insert_with(|| TimeSlice { end: clock.now() + GRACE, slot: None, checks: 0 });
-        slice.checks = slice.checks.wrapping_add(1);
-        (slice.slot.is_none() || slice.checks.is_multiple_of(CHECKS_PER_READING)) && clock.now() >= slice.end
-    })
+pub(crate) fn is_slice_over() -> bool {
+    let is_over = with_usage(|usage| {
+        let Some((_, since)) = &usage.slot else { return true };
+        usage.checks = usage.checks.wrapping_add(1);
+        usage.checks.is_multiple_of(CHECKS_PER_READING)
+            && usage.time + usage.admission.clock.now().since(*since) >= SLICE
+    });
+    is_over == Some(true)
 }
 
-/// Goes to the end of the queue for a slot.
-pub(crate) async fn next_slice(clock: &dyn Clock) {
+/// Gives the thread's slot up, and waits for the next one.
+pub(crate) async fn next_slice() {
     end_slice();
-    tokio::select! {
-        biased;
-        slot = SLOTS.acquire() => CURRENT.set(Some(TimeSlice { end: clock.now() + SLICE, slot: slot.ok(), checks: 0 })),
-        () = clock.sleep(MAX_WAIT) => {}
+    let request = with_usage(|usage| {
+        if usage.time < SLICE {
+            return (usage.admission, if usage.time.is_zero() { Priority::Start } else { Priority::Resume });
+        }
+        (usage.time, usage.slices) = (Duration::ZERO, usage.slices.saturating_add(1));
+        (usage.admission, Priority::Expired(usage.slices))
+    });
+    if let Some((admission, priority)) = request {
+        occupy(admission.acquire(priority).await);
     }
+}
+
+/// Whether the thread needs its first slot since ReadyForQuery.
+pub(super) fn needs_first_slot() -> bool {
+    with_usage(|usage| usage.slot.is_none() && usage.time.is_zero()) == Some(true)
 }
 
 /// The thread is about to wait.
 pub fn end_slice() {
-    CURRENT.set(None);
+    with_usage(|usage| {
+        if let Some((_slot, since)) = usage.slot.take() {
+            usage.time += usage.admission.clock.now().since(since);
+        }
+    });
+}
+
+/// The thread's next statement starts as a short one.
+pub(super) fn reset_usage() {
+    with_usage(|usage| (usage.slot, usage.time, usage.slices) = (None, Duration::ZERO, 0));
 }

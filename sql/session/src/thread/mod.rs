@@ -9,6 +9,7 @@
 //! pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, task and thread run in lockstep.
 
 mod admission;
+mod run_queue;
 mod waiter;
 mod worker;
 
@@ -22,8 +23,9 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
 
-pub use admission::end_slice;
+pub use admission::{Admission, end_slice};
 pub(crate) use admission::{is_slice_over, next_slice};
+use run_queue::Priority;
 pub use waiter::is_dedicated;
 pub(crate) use waiter::{block_on, is_abandoned, note_ready_for_query};
 use worker::Worker;
@@ -48,18 +50,30 @@ thread_local! {
 pub struct SessionThread {
     on_start: Option<fn()>,
     is_lockstep: bool,
+    admission: Option<&'static Admission>,
     worker: Option<Worker>,
 }
 
 impl SessionThread {
-    /// Each new thread calls `on_start` first.
-    pub fn new(on_start: fn()) -> Self {
-        SessionThread { on_start: Some(on_start), ..SessionThread::default() }
+    /// Each new thread calls `on_start` first, and computes only when `admission` lets it.
+    pub fn new(on_start: fn(), admission: &'static Admission) -> Self {
+        SessionThread { on_start: Some(on_start), admission: Some(admission), ..SessionThread::default() }
     }
 
     /// Its threads run only while the task is polled, also on a tokio runtime.
     pub(crate) fn in_lockstep() -> Self {
         SessionThread { is_lockstep: true, ..SessionThread::default() }
+    }
+
+    /// The session's thread, or a new one. `None` when the system refuses a thread.
+    async fn take_worker(&mut self, predecessors: u32) -> Option<Worker> {
+        let slot = match (&self.worker, self.admission) {
+            (Some(_), _) => return self.worker.take(),
+            // Starting a thousand threads at once would hold up the runtime's other tasks.
+            (None, Some(admission)) => Some(admission.acquire(Priority::Start).await),
+            (None, None) => None,
+        };
+        Worker::start(self.on_start, slot, self.is_lockstep, predecessors)
     }
 
     /// Runs a future that uses a [`crate::Session`]. Dropping the call fails the waits of the future, and then drops it.
@@ -82,8 +96,7 @@ impl SessionThread {
                 if !needs_thread.await {
                     break;
                 }
-                let start = || Worker::start(self.on_start, self.is_lockstep, ended_threads);
-                let Some(worker) = self.worker.take().or_else(start) else {
+                let Some(worker) = self.take_worker(ended_threads).await else {
                     offer = Offer::Failed;
                     continue;
                 };
@@ -104,7 +117,15 @@ pub(crate) async fn drive<T: Send + 'static>(future: impl Future<Output = T> + S
 }
 
 /// Moves the caller to the session's thread, where it stays at least until ReadyForQuery. 53000 when no thread can be started.
-pub(crate) fn enter() -> impl Future<Output = SqlResult<()>> {
+pub(crate) async fn enter() -> SqlResult<()> {
+    move_to_thread().await?;
+    if admission::needs_first_slot() {
+        next_slice().await;
+    }
+    Ok(())
+}
+
+fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
     poll_fn(|context| match OFFER.get() {
         _ if waiter::retain_thread() => Poll::Ready(Ok(())),
         Offer::Absent => Poll::Ready(Err(SqlError::internal("a session runs outside of a SessionThread"))),

@@ -15,7 +15,7 @@ use catalog::error::{SqlError, SqlResult};
 use futures::{future::BoxFuture, task::AtomicWaker};
 use parking_lot::{Condvar, Mutex};
 
-use super::admission::end_slice;
+use super::admission::{end_slice, reset_usage};
 
 /// After so many ReadyForQuery messages without a use of the thread the session is a task again: many tasks cost less than many
 /// threads. A new thread has to compile the session's functions again, so the number is large.
@@ -186,5 +186,6 @@ pub(super) fn retain_thread() -> bool {
 
 /// No statement runs, so the session may leave its thread.
 pub(crate) fn note_ready_for_query() {
+    reset_usage();
     UNUSED_ROUNDS.set(UNUSED_ROUNDS.get().saturating_add(1));
 }

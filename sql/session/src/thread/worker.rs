@@ -9,7 +9,10 @@ use std::{
 
 use tokio::runtime::Handle;
 
-use super::waiter::{Job, Stage, Waiter};
+use super::{
+    admission::{self, Slot},
+    waiter::{Job, Stage, Waiter},
+};
 use crate::statement::parse::THREAD_STACK_BYTES;
 
 /// A running thread, which ends when this is dropped.
@@ -20,7 +23,7 @@ pub(super) struct Worker {
 
 impl Worker {
     /// `None` when the system refuses a thread.
-    pub fn start(on_start: Option<fn()>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
+    pub fn start(on_start: Option<fn()>, slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
         let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
@@ -31,7 +34,9 @@ impl Worker {
             .spawn(move || {
                 let _runtime = runtime.as_ref().map(Handle::enter);
                 on_start.into_iter().for_each(|on_start| on_start());
+                slot.into_iter().for_each(admission::occupy);
                 tracing::dispatcher::with_default(&subscriber, || shared.serve());
+                admission::end_slice();
             });
         let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
         Some(Worker { waiter, thread: Some(thread.ok()?) })
