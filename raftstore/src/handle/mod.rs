@@ -93,7 +93,7 @@ impl StoreHandle {
         replica: &ReplicaShared,
         target: &Target,
     ) -> Option<Result<RegionSnapshot, RegionError>> {
-        let before = replica.view.load();
+        let before = replica.view();
         if let Err(e) = check(&self.shared.config, &before, target) {
             return Some(Err(e));
         }
@@ -103,7 +103,7 @@ impl StoreHandle {
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
         // Nobody else led between the two looks, so the snapshot holds all that was acknowledged before the first.
-        let after = replica.view.load();
+        let after = replica.view();
         if let Err(e) = check(&self.shared.config, &after, target) {
             return Some(Err(e));
         }
@@ -126,7 +126,7 @@ impl StoreHandle {
     /// The region, while [`StoreHandle::holds_lease`] is true. The state then has all acknowledged writes of the region.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let look = |replica: &ReplicaShared| {
-            let view = replica.view.load();
+            let view = replica.view();
             (check(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view)).then(|| view.region.clone())
         };
         self.shared.replicas.with(target.region, look)?
@@ -139,7 +139,7 @@ impl StoreHandle {
             return answer;
         }
         let replica = self.shared.replicas.get(target.region).ok_or_else(|| self.not_here(target.region))?;
-        let term = replica.view.load().term;
+        let term = replica.view().term;
         let pinned = Target { term: Some(term), ..*target };
         let answer = match self.shared.ask(|ticket| Event::Read(ticket, pinned)) {
             Ok(answer) => answer.await,
@@ -154,7 +154,7 @@ impl StoreHandle {
         let engine = self.shared.engine.snapshot();
         // The replica that was asked may have gone; then its last view is no proof of anything.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
-        let view = replica.view.load();
+        let view = replica.view();
         check(&self.shared.config, &view, &pinned)?;
         if !here {
             return Err(self.not_here(target.region));
@@ -171,7 +171,7 @@ impl StoreHandle {
     /// not that far, or is not known to be. The view may lack what is visible later than `at`.
     pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
-        let before = replica.view.load_full();
+        let before = replica.view();
         let config = &self.shared.config;
         let stands = |view: &ReplicaView| {
             view.region.epoch == target.epoch
@@ -187,7 +187,7 @@ impl StoreHandle {
         let engine = self.shared.engine.snapshot();
         // Still there, and nobody has begun to replace what it holds: that would have been seen before it was begun.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
-        let after = replica.view.load();
+        let after = replica.view();
         let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
         let stood = here && stands(&after) && unchanged;
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
@@ -212,7 +212,7 @@ impl StoreHandle {
 
     /// Replicates and applies a batch. `Ok`: it is applied here. A `Region` error: it certainly is and will be nowhere.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
-        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view.load(), target);
+        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
         self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let (target, ops) = (*target, batch.ops);
@@ -267,7 +267,7 @@ impl StoreHandle {
     }
 
     async fn change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
-        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view.load(), target);
+        let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
         self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
         let target = *target;
         let asked = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
@@ -373,7 +373,7 @@ impl StoreHandle {
     /// Like [`StoreHandle::transfer_leader`], whatever the epoch, for who does not wait. Nothing happens when this
     /// replica does not lead.
     pub fn transfer(&self, region: RegionId, to: StoreId) {
-        let epoch = self.shared.replicas.with(region, |replica| replica.view.load().region.epoch);
+        let epoch = self.shared.replicas.with(region, |replica| replica.view().region.epoch);
         if let Some(epoch) = epoch {
             let target = Target { region, epoch, term: None };
             let change = AdminChange::Transfer(to);
@@ -487,7 +487,7 @@ impl StoreHandle {
     /// It is not here, or not any more.
     fn not_here(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.heir(region) {
-            Some(heir) => heir.view.load().epoch_mismatch(),
+            Some(heir) => heir.view().epoch_mismatch(),
             None => RegionError::region_not_found(region),
         }
     }
@@ -495,7 +495,7 @@ impl StoreHandle {
 
 fn status(replica: &ReplicaShared) -> ReplicaStatus {
     ReplicaStatus {
-        view: replica.view.load_full(),
+        view: replica.view(),
         applied: replica.applied(),
         committed: replica.committed(),
         progress: replica.progress(),

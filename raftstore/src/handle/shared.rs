@@ -10,7 +10,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use proto::{LogIndex, PD_REGION, Peer, Region, RegionId, Term, Timestamp};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -55,7 +55,8 @@ impl Leadership {
 
 /// One replica as others see it.
 pub(crate) struct ReplicaShared {
-    pub(crate) view: ArcSwap<ReplicaView>,
+    /// Changes with each renewal of the lease. A store into an `ArcSwap` would visit a record for each of the sessions' threads.
+    view: RwLock<Arc<ReplicaView>>,
     /// Set when somebody watches; survives the replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
     /// Whoever waits for another view, or for the replica's end.
@@ -67,9 +68,14 @@ pub(crate) struct ReplicaShared {
 }
 
 impl ReplicaShared {
+    /// The replica at the end of its last turn.
+    pub(crate) fn view(&self) -> Arc<ReplicaView> {
+        Arc::clone(&self.view.read())
+    }
+
     fn new(seen: Seen) -> Self {
         ReplicaShared {
-            view: ArcSwap::from_pointee(seen.view),
+            view: Arc::new(seen.view).into(),
             leadership: OnceLock::new(),
             changed: Notify::new(),
             applied: AtomicU64::new(seen.applied.0),
@@ -81,7 +87,7 @@ impl ReplicaShared {
 
     /// Up to which timestamp this replica can be read, and up to which some replica can.
     pub(crate) fn resolved(&self) -> (Option<Timestamp>, Option<Timestamp>) {
-        let (epoch, applied) = (self.view.load().region.epoch, self.applied());
+        let (epoch, applied) = (self.view().region.epoch, self.applied());
         let mut resolved = self.resolved.lock();
         (resolved.readable(epoch, applied), resolved.latest())
     }
@@ -112,12 +118,12 @@ impl ReplicaShared {
             *known = progress;
             differs
         };
-        let before = self.view.load_full();
+        let before = self.view();
         if *before == view {
             return moved || followed;
         }
         let view = Arc::new(view);
-        self.view.store(view.clone());
+        *self.view.write() = view.clone();
         self.changed.notify_waiters();
         if let Some(watched) = self.leadership.get() {
             self.tell(watched);
@@ -127,7 +133,7 @@ impl ReplicaShared {
 
     /// Tells those who watch. The view is read under the channel's lock, so that the last to tell has the latest.
     fn tell(&self, watched: &watch::Sender<Leadership>) {
-        tell(watched, || Leadership::from(&**self.view.load()));
+        tell(watched, || Leadership::from(&*self.view()));
     }
 }
 
@@ -178,7 +184,7 @@ impl Replicas {
     /// The regions that are led here and do not sleep, but for PD's.
     pub(crate) fn led_awake(&self) -> Vec<Arc<Region>> {
         let ids: Vec<RegionId> = self.led_awake.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
-        ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view.load().region.clone())).collect()
+        ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view().region.clone())).collect()
     }
 
     /// What a leader has said of the past.
@@ -218,7 +224,7 @@ impl Replicas {
         let region = seen.view.region.id;
         let awake = is_led_awake(&seen.view);
         if let Some(known) = self.get(region) {
-            if is_led_awake(&known.view.load()) != awake {
+            if is_led_awake(&known.view()) != awake {
                 let mut led = self.led_awake.lock();
                 if awake {
                     led.insert(region)
@@ -267,7 +273,7 @@ impl Replicas {
             changed.as_mut().enable();
             let here = self.get(region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
             let settled = {
-                let view = replica.view.load();
+                let view = replica.view();
                 view.leader.is_some() && !view.merging
             };
             if settled || !here {
@@ -301,7 +307,7 @@ impl Replicas {
     pub(crate) fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
         let mut watched = self.watched.lock();
         let replica = self.get(region);
-        let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&**r.view.load()));
+        let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
         let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
         if let Some(replica) = replica {
             // A turn may have been shown between the look and the attaching.
