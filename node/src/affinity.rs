@@ -10,6 +10,10 @@ use raftstore::Instant;
 
 /// Requests are counted for at least this long before they decide.
 const WINDOW: Duration = Duration::from_secs(3);
+/// A region without an affinity gets one after this time already, if a single gateway has sent as many requests as the least
+/// rate gives in [`EARLY_SECONDS`].
+const EARLY_WINDOW: Duration = Duration::from_millis(250);
+const EARLY_SECONDS: u64 = 15;
 /// An affinity outlasts a pause of the load of this length.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// Gateways that are told apart in one window. Among more, none sends two thirds.
@@ -90,7 +94,10 @@ impl Tally {
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
-        if elapsed < WINDOW {
+        let is_evident = elapsed >= EARLY_WINDOW
+            && matches!(self.window.gateways[..], [(_, count)] if count >= least_per_s * EARLY_SECONDS)
+            && self.current(now).is_none();
+        if elapsed < WINDOW && !is_evident {
             return false;
         }
         let window = std::mem::take(&mut self.window);
@@ -146,6 +153,20 @@ mod tests {
         assert!(window(&mut tally, 70, &[40, 60]));
         assert_eq!(gateway(&mut tally, 73), Some(0));
         assert_eq!(tally.affinity(at(73), Term(7)), None, "another leadership begins anew");
+    }
+
+    #[test]
+    fn a_single_busy_gateway_decides_the_first_affinity_early() {
+        let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
+        for (first, count, is_news) in [(2, 149, true), (2, 148, false), (1, 1000, false)] {
+            let mut tally = Tally::default();
+            assert!(!tally.count(at(0), &request(first, 1), 10));
+            assert_eq!(tally.count(at(1), &request(2, count), 10), is_news);
+            assert!(
+                !(1..3).any(|second| tally.count(at(second), &request(3, 1000), 10)),
+                "a change takes a whole window"
+            );
+        }
     }
 
     #[test]
