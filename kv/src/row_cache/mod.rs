@@ -81,8 +81,8 @@ struct Watch {
     first_written: Option<Vec<u8>>,
 }
 
-/// Most keys fit, so a search of the tree follows no pointers to keys.
-type Start = SmallVec<[u8; 24]>;
+/// Most keys fit, also those of a uuid, so a search of the tree follows no pointers to keys.
+type Start = SmallVec<[u8; 32]>;
 
 /// Segments by their first key. Their ranges do not overlap.
 #[derive(Default)]
@@ -127,6 +127,15 @@ impl RowCache {
     /// The newest state of a key. `None` for a key with a lock, and outside of all segments.
     pub fn latest(&self, key: &[u8]) -> Option<Latest> {
         self.holding(key)?.latest(key)
+    }
+
+    /// The same for each of many keys. Neighbours in one segment share its search.
+    pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<Latest>> {
+        let mut last: Option<&Segment> = None;
+        keys.iter().map(move |key| {
+            last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.holding(key));
+            last?.latest(key)
+        })
     }
 
     /// Offers the rows at `ts` to `accept`, from the start of `rest` (in reverse from its end) until one is refused.

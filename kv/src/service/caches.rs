@@ -48,7 +48,7 @@ impl Call<'_> {
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> Cached {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         let cache = self.inner.caches.rows.read();
-        keys.iter().map(|key| Some(cache.latest(key).filter(|latest| latest.is_visible_at(ts))?.value)).collect()
+        cache.latest_of_each(keys).map(|latest| Some(latest.filter(|latest| latest.is_visible_at(ts))?.value)).collect()
     }
 
     /// A reader for sorted `keys` whose latches are held. Row cache and snapshot then agree about these keys.

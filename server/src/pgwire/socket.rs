@@ -21,8 +21,9 @@ use tokio::{
 
 /// The longest blocking read. A notification or a termination reaches an idle session so much later at most.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
-/// Bytes of one blocking read at most. They are zeroed before each read.
-const MAX_READ_BYTES: usize = 64 << 10;
+/// Bytes of one blocking read, for short messages and after a read that was full. They are zeroed before each read.
+const SHORT_READ_BYTES: usize = 1 << 10;
+const LONG_READ_BYTES: usize = 64 << 10;
 
 /// The socket is in one of the two fields, or in none after a failed change between them.
 pub struct Socket {
@@ -30,12 +31,14 @@ pub struct Socket {
     blocking: Option<std::net::TcpStream>,
     /// Nothing has come since a blocking read timed out.
     is_silent: bool,
+    /// The size of the next blocking read.
+    read_bytes: usize,
 }
 
 impl Socket {
     /// Around an accepted connection.
     pub fn new(stream: TcpStream) -> Self {
-        Socket { registered: Some(stream), blocking: None, is_silent: false }
+        Socket { registered: Some(stream), blocking: None, is_silent: false, read_bytes: SHORT_READ_BYTES }
     }
 
     fn register(&mut self) -> io::Result<Pin<&mut TcpStream>> {
@@ -54,7 +57,8 @@ impl Socket {
         }
         let stream = self.blocking.as_mut().ok_or(ErrorKind::NotConnected)?;
         session::thread::end_slice();
-        let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(MAX_READ_BYTES)))?;
+        let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(self.read_bytes)))?;
+        self.read_bytes = if length < SHORT_READ_BYTES { SHORT_READ_BYTES } else { LONG_READ_BYTES };
         buffer.advance(length);
         Ok(())
     }

@@ -65,6 +65,9 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::Facts) -> Sql
 
 /// The output function. Bytes that are none of the type's, which nothing here makes, are shown as they are.
 pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &mut String) {
+    if let Some(text) = values::stored_text(bytes, pg_type) {
+        return out.push_str(text);
+    }
     let facts = facts(settings);
     let shown = pg::io::receive(pg_type.oid(), super::NO_TYPE_MOD, bytes, &facts)
         .and_then(|value| pg::io::output(pg_type.oid(), &value, &facts));

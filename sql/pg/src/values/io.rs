@@ -109,6 +109,15 @@ const EMPTY_VECTOR_BYTES: usize = 20;
 
 /// The receive function, of a value's binary form. 22P03.
 pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
+    // Scans read many numerics, which need no look-up of their type.
+    if oid == oid::NUMERIC {
+        let mut reader = Recv::new(bytes);
+        if let Ok(number) = rupg_types::numeric_recv(&mut reader, type_mod)
+            && reader.rest().is_empty()
+        {
+            return Ok(Value::Numeric(number));
+        }
+    }
     use_learned_for(oid);
     let (oid, type_mod) = below_domains(oid, type_mod);
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
