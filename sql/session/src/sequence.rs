@@ -49,24 +49,25 @@ const AHEAD: std::ops::Range<u64> = 32..1024;
 
 /// Values that a busy sequence commits ahead, as many as PostgreSQL logs ahead. They become a gap when the leader changes.
 const SPARE_VALUES: u64 = 32;
-/// A sequence is busy after so many reservations of a node,
+/// A sequence is busy while so many reservations of a node count.
 const BUSY_RESERVATIONS: u64 = 128;
-/// each within this time of the one before.
+/// Each whole interval of a pause takes one reservation off the count.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The reservations that have followed each other closely.
+/// A leaky bucket of reservations.
 #[derive(Default)]
-struct Streak {
+struct ReservationRate {
     count: u64,
     /// PD's time at the last one.
     last_ms: u64,
 }
 
-impl Streak {
+impl ReservationRate {
     /// Counts a reservation, and returns whether the sequence is busy.
-    fn extend(&mut self, now_ms: u64) -> bool {
-        let pause = Duration::from_millis(now_ms.saturating_sub(std::mem::replace(&mut self.last_ms, now_ms)));
-        self.count = if pause <= BUSY_INTERVAL { self.count + 1 } else { 0 };
+    fn record(&mut self, now_ms: u64) -> bool {
+        let pause_ms = now_ms.saturating_sub(std::mem::replace(&mut self.last_ms, now_ms));
+        let leaked = pause_ms / BUSY_INTERVAL.as_millis() as u64;
+        self.count = (self.count.saturating_sub(leaked) + 1).min(2 * BUSY_RESERVATIONS);
         self.count >= BUSY_RESERVATIONS
     }
 }
@@ -76,7 +77,7 @@ impl Streak {
 struct Pool {
     values: Mutex<VecDeque<i64>>,
     waiting: AtomicU64,
-    reserving: tokio::sync::Mutex<Streak>,
+    reserving: tokio::sync::Mutex<ReservationRate>,
 }
 
 /// Takes what it asked for off the pool's count when it has got it, or is dropped.
@@ -121,13 +122,13 @@ impl Pools {
         pool.waiting.fetch_add(count as u64, Ordering::Relaxed);
         let _waiting = Waiting(&pool, count as u64);
         while !pool.take(&mut values, count) {
-            let mut streak = pool.reserving.lock().await;
+            let mut rate = pool.reserving.lock().await;
             if pool.take(&mut values, count) {
                 break;
             }
             let wanted = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
             let wanted = wanted.max(sequence.options.cache as u64).min(MAX_RESERVED);
-            let is_busy = streak.extend(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
+            let is_busy = rate.record(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
             let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
             let block = store::reserve_with_spare(&self.client, sequence, wanted, spare).await?;
             pool.values.lock().extend(block.values());
@@ -339,4 +340,18 @@ impl Sequences {
 
 fn not_yet(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sequence_stays_busy_over_a_short_pause() {
+        let mut rate = ReservationRate::default();
+        assert!(!(0..1000).any(|step| rate.record(step * 100)), "ten values a second leave no gaps");
+        assert_eq!((0..300).filter(|step| !rate.record(100_000 + step)).count(), 127);
+        assert!(rate.record(105_000));
+        assert!(!rate.record(125_000));
+    }
 }
